@@ -15,6 +15,7 @@ mod inventory;
 mod listeners;
 mod mirror_sync;
 mod mirrors;
+mod produce;
 mod salvage;
 mod scrub;
 mod security;
@@ -43,6 +44,7 @@ use serde::de::DeserializeOwned;
 pub use coordinated::{Coordinated, Merged};
 pub use hanging::Hanging;
 pub use mirrors::MirrorReports;
+pub(crate) use produce::ProduceConnection;
 pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 
 /// Default timeout for a broker request.

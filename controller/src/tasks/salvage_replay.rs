@@ -16,15 +16,14 @@ use bytes::Bytes;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::SalvageReplayImage;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{BrokerId, ProducerId, Sequence, TopicId};
-use kuorum_transport::{Clock, Connection, Dialing};
+use kuorum_transport::{Clock, Dialing};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::active::Active;
-use crate::broker_client::{BrokerClient, LocatedItem};
+use crate::broker_client::{BrokerClient, LocatedItem, ProduceConnection};
 use crate::quorum::Quorum;
 
 /// The name by which `KUORUM_LOG` selects this module.
@@ -40,16 +39,9 @@ const CHECKPOINT_RECORDS: u64 = 10_000;
 /// A replay stops if it makes no progress for this long, because the target acknowledges no record
 /// or no broker with the salvaged records is reachable. It resumes when it is requested again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a produce request.
-const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Backoff before retrying a failed step.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// The version of the Produce requests. Version 13 addresses topics by id, so records cannot go to
-/// a recreated topic of the same name.
-const PRODUCE_VERSION: i16 = 13;
 const CLIENT_ID: &str = "kuorum-salvage-replay";
-/// The wire value of `acks=all`.
-const ACKS: i16 = -1;
 
 /// Identifies a replay of salvaged records: its name in the metadata, and the id of its target
 /// topic.
@@ -272,7 +264,7 @@ struct ReplayTask {
 
 /// A connection to the target partition's leader.
 struct LeaderConnection {
-    connection: Connection,
+    connection: ProduceConnection,
     image: Arc<MetadataImage>,
 }
 
@@ -423,22 +415,10 @@ impl ReplayTask {
     async fn find_leader(&self) -> Result<LeaderConnection, StepError> {
         let image = self.replays.quorum.image();
         let leader = self.leader(&image)?;
-        let address = image
-            .broker(leader)
-            .and_then(|broker| {
-                broker
-                    .listener("INTERNAL")
-                    .or_else(|| broker.listener("CLIENT"))
-            })
-            .map(|listener| format!("{}:{}", listener.host, listener.port))
-            .ok_or_else(|| StepError::Retriable(format!("broker {leader} has no address")))?;
-        let deadline = self.deadline(PRODUCE_TIMEOUT);
-        let connection = self
-            .replays
-            .dialer
-            .dial(&address, Some(CLIENT_ID), deadline)
+        let Replays { dialer, clock, .. } = &self.replays;
+        let connection = ProduceConnection::open(&**dialer, clock, &image, leader, CLIENT_ID)
             .await
-            .map_err(|error| StepError::Retriable(error.to_string()))?;
+            .map_err(StepError::Retriable)?;
         Ok(LeaderConnection { connection, image })
     }
 
@@ -457,12 +437,6 @@ impl ReplayTask {
             .ok_or_else(|| StepError::Fatal("the target was deleted".to_owned()))?;
         let largest = image.effective_topic_config(&topic.name).max_message_bytes;
         Ok(usize::try_from(largest).unwrap_or(0).min(PAGE_BYTES))
-    }
-
-    fn deadline(&self, timeout: Duration) -> kuorum_transport::Instant {
-        self.replays
-            .clock
-            .instant(self.replays.clock.now().monotonic + timeout)
     }
 
     /// Returns the number of records already committed in the replay's target partition.
@@ -503,31 +477,11 @@ impl ReplayTask {
         session: &mut LeaderConnection,
         records: Bytes,
     ) -> Result<(), StepError> {
-        let timeout_ms = i32::try_from(PRODUCE_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: ACKS,
-            timeout_ms,
-            topic_data: vec![TopicProduceData {
-                topic_id: self.target.0,
-                partition_data: vec![PartitionProduceData {
-                    index: self.replay.partition,
-                    records: Some(records),
-                }],
-                ..TopicProduceData::default()
-            }],
-        };
-        let deadline = self.deadline(PRODUCE_TIMEOUT + Duration::from_secs(1));
         let response = session
             .connection
-            .call(PRODUCE_VERSION, &request, deadline)
+            .produce(self.target, self.replay.partition, records)
             .await
-            .map_err(|error| StepError::Retriable(error.to_string()))?;
-        let response = response
-            .responses
-            .first()
-            .and_then(|topic| topic.partition_responses.first())
-            .ok_or_else(|| StepError::Retriable("the leader's response is empty".to_owned()))?;
+            .map_err(StepError::Retriable)?;
         let code = ErrorCode::from(response.error_code);
         if code == ErrorCode::None {
             return Ok(());
