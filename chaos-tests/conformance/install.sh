@@ -47,6 +47,7 @@ for client in "$@"; do
         java | tools | security-tools | share-tools) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
         admin-api) venv admin admin/requirements.txt ;;
+        serializers) venv serializers python/serializers.txt ;;
         truncation | compaction | mixed-group | sticky-group | consumer-group | share-java)
             venv python python/requirements.txt; jars jars pom.xml ;;
         connect | streams) venv python python/requirements.txt; jars programs-jars programs.xml ;;
