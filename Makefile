@@ -294,6 +294,10 @@ bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.m
 bench-scrub: build ## the latency of small writes with the scrub running and paused (part of bench): ARGS=--help
 	chaos-tests/bench/peer/scrub.py $(ARGS)
 
+.PHONY: bench-search
+bench-search: build ## the speed of searching plain and Avro records, and its cost to producers and the quorum (part of bench): ARGS=--help
+	chaos-tests/bench/peer/search.py $(ARGS)
+
 .PHONY: bench-archive
 bench-archive: build ## what the archive costs writes and commits; reading and restoring from it (part of bench): ARGS=--help
 	chaos-tests/bench/peer/archive.py $(ARGS)
