@@ -1,5 +1,6 @@
 // The dialogs that create, pause and delete a mirror, and that make its partitions and groups follow again.
 
+import { BYTE_RATE, amountHint, requireAmount } from '../lib/amounts.js'
 import { path, send } from '../lib/api.js'
 import { checkField, field, items, selectField, textField } from './fields.js'
 
@@ -44,7 +45,12 @@ export const createMirror = () => ({
       ['', 'Delete here too'],
       ['own', 'Keep by own retention'],
     ]),
-    field('Throttle', 'throttle', { type: 'number', min: 1, placeholder: 'None' }, 'Bytes per second and broker.'),
+    field(
+      'Throttle',
+      'throttle',
+      { placeholder: 'None' },
+      `For each broker. ${amountHint(BYTE_RATE, values.throttle)}`,
+    ),
     loginFields(values),
     checkField('Fail back: take over the local topics that the source also has', 'fail_back'),
     values.fail_back &&
@@ -69,7 +75,7 @@ export const createMirror = () => ({
       fail_back: Boolean(fail_back),
       confirm,
       own_retention: Boolean(retention),
-      throttle: Number(throttle),
+      throttle: Number(requireAmount(BYTE_RATE, throttle)),
     })
     location.hash = path`#/mirrors/${name}`
     return `${name} was created`

@@ -1,8 +1,9 @@
 // The settings of a topic or broker. Those that differ from the defaults are always shown.
 
+import { DURATION, SIZE, amountHint, editable, requireAmount } from '../lib/amounts.js'
 import { list, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, counted, duration, words } from '../lib/format.js'
+import { UNKNOWN, bytes, counted, words } from '../lib/format.js'
 import { chosen } from '../lib/route.js'
 import { watch } from '../lib/screen.js'
 import { action } from './dialog.js'
@@ -12,19 +13,38 @@ import { table } from './table.js'
 
 /** Changing these can delete records. */
 const RETENTION = /^(retention\.|cleanup\.policy|delete\.retention\.|min\.compaction\.lag\.)/
+/** Changing these can lose acknowledged records. Emptying one can too, because the default may be weaker. */
+const DURABILITY = /^(acks\.durability|flush\.|unclean\.)/
 const GUARANTEES = ['acks.durability', 'min.insync.replicas', 'unclean.leader.election.enable']
 const ALWAYS_SHOWN = [...GUARANTEES, 'cleanup.policy', 'retention.ms', 'retention.bytes']
+
+/** @param {string} name */
+const measureOf = name => (name.endsWith('.ms') ? DURATION : name.endsWith('.bytes') ? SIZE : null)
 
 /** @param {Api.ConfigEntry} config */
 function shownValue({ name, value }) {
   const amount = Number(value)
-  const format = name.endsWith('.ms') ? duration : name.endsWith('.bytes') ? bytes : null
+  const format = measureOf(name)?.format
   const hint = format && amount >= 1000 && Number.isSafeInteger(amount) && h('span.quiet', ` ${format(amount)}`)
   return value ? [h('code', value), hint] : UNKNOWN
 }
 
-/** @param {string} name @param {string} value */
-const patchOf = (name, value) => (value ? { set: { [name]: value } } : { unset: [name] })
+/** @param {string} name @param {string} typed */
+function patchOf(name, typed) {
+  const measure = measureOf(name)
+  const value = measure ? requireAmount(measure, typed) : typed
+  return value ? { set: { [name]: value } } : { unset: [name] }
+}
+
+/** @param {string} name @param {string} stored @param {string | undefined} typed @param {string?} [fallback] */
+function valueField(name, stored, typed, fallback) {
+  const measure = measureOf(name)
+  const shown = (/** @type {string} */ text) => (measure ? editable(measure, text) : text)
+  return field('Value', 'value', { value: shown(stored) }, [
+    measure && `${amountHint(measure, typed ?? stored)} `,
+    `Leave it empty to use the default${fallback ? `, ${shown(fallback)}` : ''}.`,
+  ])
+}
 
 /** @param {string} route @param {object} patch */
 async function previewRetention(route, patch) {
@@ -42,13 +62,13 @@ async function previewRetention(route, patch) {
 }
 
 /** @param {string} route @param {string} topic @param {Api.ConfigEntry} config @returns {import('./dialog.js').Change} */
-const edit = (route, topic, { name, value, doc = '' }) => ({
+const edit = (route, topic, { name, value, fallback, doc = '' }) => ({
   title: name,
   verb: 'Save',
   about: prose(doc),
-  typed: RETENTION.test(name) || name.startsWith('unclean.') ? topic : undefined,
-  fields: () => field('Value', 'value', { value }, 'Leave it empty to use the default.'),
-  preview: RETENTION.test(name) ? values => previewRetention(route, patchOf(name, values.value)) : undefined,
+  typed: RETENTION.test(name) || DURABILITY.test(name) ? topic : undefined,
+  fields: values => valueField(name, value ?? '', values.value, fallback),
+  preview: RETENTION.test(name) ? async values => previewRetention(route, patchOf(name, values.value)) : undefined,
   async run(values) {
     await send('PATCH', route, patchOf(name, values.value))
     return `${name} was changed`
