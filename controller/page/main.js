@@ -24,6 +24,7 @@ const ROUTES = [
   ['/groups', () => import('./views/groups.js')],
   ['/groups/*', () => import('./views/group.js')],
   ['/transactions', () => import('./views/transactions.js')],
+  ['/transactions/*', () => import('./views/transaction.js')],
   ['/salvage', () => import('./views/salvage.js')],
   ['/salvage/*', () => import('./views/salvage-item.js')],
   ['/brokers', () => import('./views/brokers.js')],
@@ -33,6 +34,7 @@ const ROUTES = [
   ['/mirrors/*', () => import('./views/mirror.js')],
   ['/archive', () => import('./views/archive.js')],
   ['/access', () => import('./views/access.js')],
+  ['/quotas', () => import('./views/quotas.js')],
 ]
 
 const root = /** @type {HTMLElement} */ (document.getElementById('page'))

@@ -21,6 +21,7 @@ const MENU = [
   ['mirrors', 'Mirrors', '/mirrors'],
   ['archive', 'Archive', '/archive'],
   ['access', 'Users and ACLs', '/access'],
+  ['quotas', 'Quotas', '/quotas'],
 ]
 
 const scheme = document.documentElement.style

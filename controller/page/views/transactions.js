@@ -1,33 +1,17 @@
 // `#/transactions`: open and hanging transactions, which hold back `read_committed` consumers.
 
-import { get, list, path, send } from '../lib/api.js'
-import { counted, duration, moment, number, words } from '../lib/format.js'
+import { get, list, path } from '../lib/api.js'
+import { h } from '../lib/dom.js'
+import { counted, duration, moment, number } from '../lib/format.js'
 import { chosen } from '../lib/route.js'
 import { watch } from '../lib/screen.js'
 import { partitionLink } from '../parts/cells.js'
-import { action } from '../parts/dialog.js'
 import { search, searched, toggle } from '../parts/fields.js'
-import { badge, card, empty, gaps, heading, loaded, prose } from '../parts/panel.js'
+import { card, empty, gaps, heading, loaded, prose } from '../parts/panel.js'
 import { table } from '../parts/table.js'
+import { abortButton, transactionState } from '../parts/transaction.js'
 
 /** @import { Source } from '../lib/source.js' */
-
-/** @param {string} name @param {string} route */
-const abortButton = (name, route) =>
-  action(
-    'Abort',
-    () => ({
-      title: `Abort the transaction of ${name}`,
-      verb: 'Abort transaction',
-      about: 'Consumers with read_committed will never see its records, and its producer is fenced.',
-      typed: name,
-      async run() {
-        await send('POST', `${route}/abort`)
-        return 'The transaction was aborted'
-      },
-    }),
-    'plain danger',
-  )
 
 /** @param {Api.HangingTransaction[]} items */
 const hangingTable = items =>
@@ -49,15 +33,21 @@ const hangingTable = items =>
 /** @param {Api.Transaction[]} items */
 const transactionTable = items =>
   table('Transactions', items, [
-    { name: 'Transactional id', kind: 'wide', sort: ({ id }) => id, cell: ({ id }) => id },
     {
-      name: 'State',
-      sort: ({ state }) => state,
-      cell: ({ state, open_ms }) => badge(open_ms == null ? null : 'info', words(state)),
+      name: 'Transactional id',
+      kind: 'wide',
+      sort: ({ id }) => id,
+      cell: ({ id }) => h('a', { href: path`#/transactions/${id}` }, id),
     },
+    { name: 'State', sort: ({ state }) => state, cell: transactionState },
     { name: 'Open for', kind: 'number', sort: ({ open_ms }) => open_ms, cell: ({ open_ms }) => duration(open_ms) },
     { name: 'Timeout', kind: 'number', cell: ({ timeout_ms }) => duration(timeout_ms) },
-    { name: 'Partitions', kind: 'number', cell: ({ partitions }) => number(partitions) },
+    {
+      name: 'Blocks',
+      kind: 'number',
+      cell: ({ id, partitions }) =>
+        partitions ? h('a', { href: path`#/transactions/${id}` }, counted(partitions, 'partition')) : 'Nothing',
+    },
     {
       name: 'Updated',
       kind: 'number',
