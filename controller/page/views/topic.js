@@ -4,7 +4,7 @@ import { get, list, path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { UNKNOWN, bytes, compact, moment, number, plainCause, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
-import { brokerLink, largest, meter, topicState } from '../parts/cells.js'
+import { brokerLink, groupColumns, largest, meter, topicState } from '../parts/cells.js'
 import { mirrorLink } from '../parts/mirror-state.js'
 import { badge, card, empty, gaps, loaded, notice, tiles } from '../parts/panel.js'
 import { watchSettings } from '../parts/settings.js'
@@ -69,6 +69,36 @@ function partitionTable(name, partitions, events) {
   ])
 }
 
+/**
+ * Offsets give only an upper bound, and none for a partition whose leader did not report.
+ * @param {Api.Partition[]} partitions
+ * @returns {[value: string, note?: string]}
+ */
+function recordCount(partitions) {
+  const counts = partitions.flatMap(({ stale, log_start_offset: start, high_watermark: end }) =>
+    stale || start == null || end == null ? [] : Math.max(0, end - start),
+  )
+  if (!counts.length) return [UNKNOWN]
+  const total = counts.reduce((sum, count) => sum + count)
+  const notes = [
+    total > 0 && 'at most',
+    counts.length < partitions.length && `in ${counts.length} of ${partitions.length} partitions`,
+  ]
+  return [number(total), notes.filter(Boolean).join(', ')]
+}
+
+/** @param {Source<Api.List<Api.Group>>} source */
+const consumersCard = source =>
+  card(
+    { title: 'Consumers', about: 'Groups, and how far behind they are in this topic' },
+    loaded(source, answer => [
+      answer.items.length
+        ? table('Consumers', answer.items, groupColumns(answer.items))
+        : empty('No groups to show', 'Consumers without a group are not listed.'),
+      gaps(answer),
+    ]),
+  )
+
 /** @param {Source<Api.Sizes>} source */
 const sizesCard = source =>
   card(
@@ -102,6 +132,8 @@ export default function topic(name) {
   )
   /** @type {Source<Api.Sizes>} */
   const sizes = watch(() => get('/sizes', { topic: name }), { everyMs: 15_000, onEvents: false })
+  /** @type {Source<Api.List<Api.Group>>} */
+  const consumers = watch(() => get('/lag', { topic: name }), { everyMs: 10_000, onEvents: false })
   const throughput = watchThroughput(name)
   const settings = watchSettings(`${route}/configs`, name)
 
@@ -137,12 +169,21 @@ export default function topic(name) {
       tiles([
         ['State', topicState(data)],
         ['Partitions', number(data.partitions), `× ${data.replication_factor} replicas`],
+        ['Records', ...recordCount(partitions.data?.items ?? [])],
         ['Size', bytes(size?.log_bytes), size && `${bytes(size.bytes)} with replicas`],
         ['Writes', compact(throughput.latest('records_in')), 'records/s'],
       ]),
+      consumersCard(consumers),
       card(
         'Partitions',
-        loaded(partitions, answer => [partitionTable(name, answer.items, events.data?.items ?? []), gaps(answer)]),
+        loaded(partitions, answer => [
+          partitionTable(name, answer.items, events.data?.items ?? []),
+          h(
+            'p.footnote',
+            'The record count is the sum of end minus start offsets. It includes transaction markers, aborted records and records that compaction removed.',
+          ),
+          gaps(answer),
+        ]),
       ),
       h('div.columns', throughput.draw(), sizesCard(sizes)),
       settings(),
