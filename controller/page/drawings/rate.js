@@ -3,7 +3,7 @@
 import { h } from '../lib/dom.js'
 import { compact } from '../lib/format.js'
 import { TimeAxis } from './axis.js'
-import { box, canvas, text } from './canvas.js'
+import { box, canvas, text, titled } from './canvas.js'
 
 /**
  * Value `i` covers the `step` milliseconds from `from + i * step`.
@@ -11,6 +11,7 @@ import { box, canvas, text } from './canvas.js'
  */
 
 const READOUTS = 120
+const [BURST_WIDTH, PEAK_LABEL_WIDTH] = [8, 80]
 
 /**
  * The next round number that can also be halved neatly.
@@ -19,6 +20,29 @@ const READOUTS = 120
 function roundedUp(value) {
   const unit = 10 ** Math.floor(Math.log10(value))
   return unit * ([1, 2, 3, 4, 6, 8].find(factor => factor * unit >= value) ?? 10)
+}
+
+/**
+ * Puts an arrow above each value that is cut off, and writes out the highest.
+ * @param {{x: number, value: number}[]} bursts @param {TimeAxis} axis @param {number} top @param {typeof compact} format
+ */
+function burstMarks(bursts, axis, top, format) {
+  /** @type {typeof bursts} */
+  const marked = []
+  for (const burst of bursts.toSorted((a, b) => b.value - a.value)) {
+    if (marked.every(({ x }) => Math.abs(x - burst.x) >= BURST_WIDTH)) marked.push(burst)
+  }
+  return marked
+    .map(({ x, value }, index) => {
+      const side = x > axis.left + PEAK_LABEL_WIDTH ? -1 : 1
+      return titled(
+        `Cut off: reaches ${format(value)}`,
+        h('path.burst', { d: `M${x} ${top - 9}l${BURST_WIDTH / 2} 7h${-BURST_WIDTH}z` }),
+        index === 0 &&
+          text(`small ink halo ${side < 0 ? 'end' : ''}`, x + BURST_WIDTH * side, top - 2, `peak ${format(value)}`),
+      )
+    })
+    .reverse()
 }
 
 /** @param {Rate} rate @param {TimeAxis} axis @param {number} top @param {number} bottom */
@@ -43,6 +67,9 @@ export function rateArea({ from, step, values, format = compact }, axis, top, bo
     run = ''
   })
 
+  const bursts = points.flatMap(({ at, value }) =>
+    value && value > ceiling ? { x: axis.x(at + step / 2), value } : [],
+  )
   const every = Math.ceil(points.length / READOUTS)
   const readouts = points
     .filter((_, index) => index % every === 0)
@@ -72,6 +99,7 @@ export function rateArea({ from, step, values, format = compact }, axis, top, bo
     ]),
     h('path.area', { d: area }),
     h('path.line', { d: line }),
+    h('g', burstMarks(bursts, axis, top, format)),
     !known.length &&
       text('middle halo', (axis.left + axis.right) / 2, (top + bottom) / 2 - 8, 'No rates for this time'),
     h('g', { 'data-readout': true, 'aria-hidden': 'true' }, readouts),
