@@ -1,12 +1,13 @@
 // What all drawings share: the frame, labels, colours and the legend. theme.css styles them.
 
-import { h } from '../lib/dom.js'
+import { h, printable } from '../lib/dom.js'
 import { clipped } from '../lib/format.js'
 
 /** @import { Child, Children } from '../lib/dom.js' */
 
-/** A generous estimate, because drawings are laid out without measuring text. */
+/** A generous estimate for words and numbers. Names can be much wider, and need `textWidth`. */
 export const CHARACTER_WIDTH = 6.6
+export const TEXT_LINE = 16
 const NODE_COLOURS = 6
 const LEGEND_LINE = 22
 
@@ -41,6 +42,33 @@ export const titled = (title, ...shapes) => h('g', h('title', title), shapes)
 
 /** @param {string} content @param {number} width */
 export const fitted = (content, width) => clipped(content, Math.floor(width / CHARACTER_WIDTH))
+
+const ruler = /** @type {CanvasRenderingContext2D} */ (document.createElement('canvas').getContext('2d'))
+ruler.font = `600 12px ${getComputedStyle(document.documentElement).getPropertyValue('--font')}`
+
+/**
+ * The width in bold. Drawings give all digits the same width, which a canvas cannot.
+ * @param {string} content
+ */
+export const textWidth = content => ruler.measureText(printable(content).replace(/\d/g, '0')).width
+
+/**
+ * Breaks a name into lines, after punctuation if possible. Nothing is left out, because names can differ anywhere.
+ * @param {string} name
+ * @param {number} width
+ */
+export function wrapped(name, width) {
+  if (textWidth(name) <= width) return [name]
+  const lines = ['']
+  for (const piece of name.split(/(?<=[-._ ])/).flatMap(word => (textWidth(word) > width ? [...word] : word))) {
+    if (textWidth(lines[lines.length - 1] + piece) > width) lines.push('')
+    lines[lines.length - 1] += piece
+  }
+  return lines
+}
+
+/** @param {string} style @param {number} x @param {number} y The first line's baseline. @param {string[]} lines */
+export const textLines = (style, x, y, lines) => lines.map((line, index) => text(style, x, y + index * TEXT_LINE, line))
 
 /**
  * Colours repeat, so whatever has one also shows the node's id.

@@ -1,12 +1,12 @@
 // Which broker holds which partition, and in what state. Brokers are rows, and partitions are columns that wrap.
 
 import { h } from '../lib/dom.js'
-import { CHARACTER_WIDTH, box, canvas, fitted, legend, text } from './canvas.js'
+import { TEXT_LINE, box, canvas, legend, text, textLines, textWidth, wrapped } from './canvas.js'
 
 /** @import { Child } from '../lib/dom.js' */
-/** @typedef {{topic: Api.MatrixTopic, first: number, count: number, x: number, width: number}} Block */
+/** @typedef {{topic: Api.MatrixTopic, first: number, count: number, x: number, label: string[]}} Block */
 
-const [CELL, LEFT, HEAD, GAP, WIDEST_LABEL] = [22, 64, 38, 18, 220]
+const [CELL, LEFT, HEAD, GAP, WIDEST_LABEL] = [22, 64, 38, 18, 300]
 
 /** Each state has its own shape, so that colour is never the only signal. */
 const SYMBOLS = {
@@ -20,7 +20,8 @@ const SYMBOLS = {
 function stateOf(matrix, topic, index, broker) {
   if (topic.leaders[index] === broker) return 'leader'
   if (matrix.offline_brokers.includes(broker)) return 'offline'
-  return topic.isr[index].includes(broker) ? 'in sync' : 'out of sync'
+  // The ISR may keep its last members, but without a leader there is nothing to be in sync with.
+  return topic.leaders[index] !== null && topic.isr[index].includes(broker) ? 'in sync' : 'out of sync'
 }
 
 /**
@@ -34,15 +35,17 @@ function bandsOf(topics, width) {
   const columns = Math.max(1, Math.floor((width - LEFT) / CELL))
   let x = Infinity
   for (const topic of topics) {
-    const label = Math.min(WIDEST_LABEL, width - LEFT, topic.name.length * CHARACTER_WIDTH + 8)
+    const room = Math.min(width - LEFT, Math.max(WIDEST_LABEL, topic.partitions.length * CELL))
+    const label = wrapped(topic.name, room - 8)
+    const labelWidth = Math.max(...label.map(textWidth)) + 8
     for (let first = 0; first < topic.partitions.length; first += columns) {
       const count = Math.min(columns, topic.partitions.length - first)
-      const blockWidth = Math.max(label, count * CELL)
+      const blockWidth = Math.max(labelWidth, count * CELL)
       if (x + blockWidth > width) {
         bands.push([])
         x = LEFT
       }
-      bands[bands.length - 1].push({ topic, first, count, x, width: blockWidth })
+      bands[bands.length - 1].push({ topic, first, count, x, label })
       x += blockWidth + GAP
     }
   }
@@ -50,7 +53,7 @@ function bandsOf(topics, width) {
 }
 
 /** @param {Api.PartitionMatrix} matrix @param {Block} block */
-function drawBlock(matrix, { topic, first, count, x, width }) {
+function drawBlock(matrix, { topic, first, count, x, label }) {
   const href = `#/topics/${topic.name}`
   const columns = topic.partitions.slice(first, first + count).map((partition, column) => {
     const index = first + column
@@ -82,7 +85,8 @@ function drawBlock(matrix, { topic, first, count, x, width }) {
       ),
     )
   })
-  return h('g', h('a', { href }, text('ink strong', x + 3, 14, fitted(topic.name, width))), columns)
+  const name = textLines('ink strong', x + 3, 14 - (label.length - 1) * TEXT_LINE, label)
+  return h('g', h('a', { href }, name), columns)
 }
 
 /** @param {Api.PartitionMatrix} matrix @param {number} width */
@@ -94,7 +98,15 @@ function layOut(matrix, width) {
     [box('leaderless', -8, -8, 16, 16), 'no leader'],
   )
   const key = legend(symbols, { left: 2, top: 0, right: width })
-  return { width, key, bands: bandsOf(matrix.topics, width), drawn: /** @type {Child[]} */ ([]) }
+  let bottom = key.bottom + 12
+  const bands = bandsOf(matrix.topics, width).map(blocks => {
+    const top = bottom
+    // Labels of several lines extend upwards from `y`.
+    const y = top + TEXT_LINE * Math.max(...blocks.map(({ label }) => label.length - 1))
+    bottom = y + HEAD + matrix.brokers.length * CELL + 14
+    return { blocks, top, y, bottom }
+  })
+  return { width, key, bands, height: bottom - 10, drawn: /** @type {Child[]} */ ([]) }
 }
 
 /**
@@ -107,17 +119,20 @@ export function matrixDrawing(matrix) {
   let layout
   return (width, sight) => {
     if (layout?.width !== width) layout = layOut(matrix, width)
-    const { key, bands, drawn } = layout
-    const [top, pitch] = [key.bottom + 12, HEAD + matrix.brokers.length * CELL + 14]
-    const [first, last] = [sight.top - pitch, sight.bottom + pitch].map(y => Math.max(0, Math.floor((y - top) / pitch)))
+    const { key, bands, height, drawn } = layout
+    const first = Math.max(
+      0,
+      bands.findLastIndex(({ bottom }) => bottom < sight.top),
+    )
+    const last = bands.findLastIndex(({ top }) => top < sight.bottom) + 1
     const drawBand = (/** @type {number} */ index) =>
       h(
         'g',
-        { key: index, transform: `translate(0 ${top + index * pitch})` },
+        { key: index, transform: `translate(0 ${bands[index].y})` },
         matrix.brokers.map((broker, row) => text('', 0, HEAD + row * CELL + 15, `broker ${broker}`)),
-        bands[index].map(block => drawBlock(matrix, block)),
+        bands[index].blocks.map(block => drawBlock(matrix, block)),
       )
     const shown = bands.slice(first, last + 1).map((_, index) => (drawn[first + index] ??= drawBand(first + index)))
-    return canvas('Partitions by broker', width, top + bands.length * pitch - 10, h('g', key.shapes), h('g', shown))
+    return canvas('Partitions by broker', width, height, h('g', key.shapes), h('g', shown))
   }
 }

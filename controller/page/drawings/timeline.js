@@ -3,7 +3,9 @@
 import { h } from '../lib/dom.js'
 import { day, duration, zone } from '../lib/format.js'
 import { TimeAxis } from './axis.js'
-import { CHARACTER_WIDTH, box, canvas, fitted, legend, nodeColour, text, titled } from './canvas.js'
+// Chaos reports remove imports line by line, so each must fit on one.
+import { box, canvas, legend, nodeColour, titled } from './canvas.js'
+import { CHARACTER_WIDTH, TEXT_LINE, fitted, text, textLines, textWidth, wrapped } from './canvas.js'
 import { rateArea } from './rate.js'
 
 /**
@@ -15,6 +17,7 @@ import { rateArea } from './rate.js'
  *
  * @typedef {object} Lane
  * @property {string} label
+ * @property {[above: string, beside: string]} [split] The label in two parts, for when it is too long.
  * @property {string} [href]
  * @property {string} [role] What its leaders are. Defaults to `broker`.
  * @property {Leadership[]} [leaders]
@@ -56,16 +59,14 @@ function bar(axis, { from, to }, y, style, labels) {
   return [box(style, x, y, width, BAR), label && text(`inner on-${style}`, x + 6, y + 13, label)]
 }
 
-/** @param {TimeAxis} axis @param {Lane} lane @param {number} y */
-function drawLane(axis, { label, href, role = 'broker', leaders = [], inSync = [], conditions = [], markers = [] }, y) {
+/** @param {TimeAxis} axis @param {Lane} lane @param {number} y @param {import('../lib/dom.js').Child} name */
+function drawLane(axis, lane, y, name) {
+  const { label, href, role = 'broker', leaders = [], inSync = [], conditions = [], markers = [] } = lane
   /** @template {Period} T @param {T[]} periods */
   const shown = periods => periods.filter(({ from, to }) => to > axis.from && from < axis.to)
   /** @param {string} what @param {Period & {cause?: string}} period */
   const title = (what, { from, cause }) =>
     `${label}: ${what}${from > axis.from ? `, from ${axis.label(from, 1)}` : ''}${cause ? `\n${cause}` : ''}`
-  // A long name keeps its end, which is the partition's number.
-  const room = Math.floor((axis.left - 10) / CHARACTER_WIDTH)
-  const name = text('ink', 0, y + 13, label.length > room ? `${label.slice(0, room - 6)}…${label.slice(-5)}` : label)
   return h(
     'g',
     { 'data-lane': label },
@@ -176,11 +177,17 @@ export function drawTimeline(timeline, width) {
     .map(({ title, lanes }) => {
       const heading = text('section halo', 0, y + 20, title)
       y += 30
+      // Long names go above their lanes, once for all lanes that share them.
+      const isSplit = lanes.some(({ label }) => textWidth(label) > left - 4)
       return h(
         'g',
         heading,
-        lanes.map(lane => {
-          const drawn = drawLane(axis, lane, y)
+        lanes.map((lane, index) => {
+          const [above, beside] = isSplit ? (lane.split ?? [lane.label, '']) : ['', lane.label]
+          const lines = above && above !== lanes[index - 1]?.split?.[0] ? wrapped(above, right) : []
+          const caption = textLines('ink halo', 0, y + 11, lines)
+          y += lines.length * TEXT_LINE
+          const drawn = drawLane(axis, lane, y, [caption, text(isSplit ? '' : 'ink', 0, y + 13, beside)])
           y += BAR + (lane.inSync ? ISR_HEIGHT + 10 : 6)
           return drawn
         }),

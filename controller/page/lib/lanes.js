@@ -26,6 +26,15 @@ function periods(known, first, changes) {
   )
 }
 
+/** @template {Period} T @param {T[]} all @param {Period} gap @returns {T[]} */
+const without = (all, gap) =>
+  all
+    .flatMap(period => [
+      { ...period, to: Math.min(period.to, gap.from) },
+      { ...period, from: Math.max(period.from, gap.to) },
+    ])
+    .filter(({ from, to }) => from < to)
+
 /** @param {Api.Event[]} events @param {Period} known @param {Api.Quorum} [quorum] @returns {Lane} */
 export function controllerLane(events, known, quorum) {
   const changes = events.filter(({ type }) => type === 'controller_changed')
@@ -135,22 +144,23 @@ function partitionLane({ name, partition, events, now, index }, life) {
   /** @type {number[] | undefined} */
   const firstIsr = isrChanges[0]?.details.previous_isr ?? current?.isr[index]
   const replicas = current?.replicas[index].length ?? firstIsr?.length ?? 1
+  const leaders = periods(
+    life,
+    firstLeader ?? null,
+    elections.map(({ at_ms, cause, details }) => [at_ms, { node: details.leader, epoch: details.leader_epoch, cause }]),
+  )
+  const inSync = periods(
+    life,
+    firstIsr ? { isr: firstIsr, replicas, cause: '' } : null,
+    isrChanges.map(({ at_ms, cause, details }) => [at_ms, { isr: details.isr, replicas, cause }]),
+  )
   return {
     label: `${name}-${partition}`,
+    split: [name, `partition ${partition}`],
     href: `#/topics/${name}/partitions/${partition}`,
-    leaders: periods(
-      life,
-      firstLeader ?? null,
-      elections.map(({ at_ms, cause, details }) => [
-        at_ms,
-        { node: details.leader, epoch: details.leader_epoch, cause },
-      ]),
-    ),
-    inSync: periods(
-      life,
-      firstIsr ? { isr: firstIsr, replicas, cause: '' } : null,
-      isrChanges.map(({ at_ms, cause, details }) => [at_ms, { isr: details.isr, replicas, cause }]),
-    ),
+    leaders,
+    // The ISR may keep its last members, but without a leader there is nothing to be in sync with.
+    inSync: leaders.filter(({ node }) => node === null).reduce(without, inSync),
     markers: ofType(['unclean_election']).map(({ at_ms }) => ({
       at: at_ms,
       style: 'unclean',
@@ -161,11 +171,12 @@ function partitionLane({ name, partition, events, now, index }, life) {
 
 /**
  * Returns at most `limit` lanes, preferring the partitions where most happened, and how many there could be.
+ * The busiest topic gets a quarter of them in any case.
  * Internal topics appear only if `topic` names one.
  * @param {Api.Event[]} events
  * @param {Period} known
  * @param {Api.PartitionMatrix} matrix
- * @param {Period & {topic: string, limit: number}} choice
+ * @param {Period & {topic: string, limit: number, busiest?: string[]}} choice
  */
 export function partitionLanes(events, known, matrix, choice) {
   const internal = new Set(matrix.topics.filter(({ internal }) => internal).map(({ name }) => name))
@@ -201,8 +212,21 @@ export function partitionLanes(events, known, matrix, choice) {
       life: lifetime(topicEvents.get(one.name) ?? [], one.partition, known, choice),
     }))
     .filter(({ life }) => life.from < choice.to && life.to > choice.from)
-  const lanes = alive
-    .sort((a, b) => b.rank - a.rank)
+  const byTopic = Map.groupBy(
+    alive.toSorted((a, b) => b.rank - a.rank),
+    ({ one }) => one.name,
+  )
+  const busiest = (choice.busiest ?? []).filter(name => byTopic.has(name))
+  // Among equals, topics take turns, so that one with many partitions does not fill all lanes.
+  const lanes = [...new Set([...busiest, ...byTopic.keys()])]
+    .flatMap(name =>
+      (byTopic.get(name) ?? []).map((entry, turn) => ({
+        ...entry,
+        turn,
+        isReserved: name === busiest[0] && turn < choice.limit / 4,
+      })),
+    )
+    .sort((a, b) => Number(b.isReserved) - Number(a.isReserved) || b.rank - a.rank || a.turn - b.turn)
     .slice(0, choice.limit)
     .sort(({ one: a }, { one: b }) => a.name.localeCompare(b.name) || a.partition - b.partition)
     .map(({ one, life }) => partitionLane(one, life))

@@ -89,8 +89,9 @@ export default function history() {
     const range = chosenRange()
     const known = { from: knownFrom, to: log.isStale ? now() - (Date.now() - log.at) : now() }
     const limit = Math.min(MOST_LANES, Math.max(FEWEST_LANES, chosenNumber('lanes') ?? 0))
-    const { lanes, total } = partitionLanes(events, known, partitions, { ...range, topic: chosen('topic'), limit })
-    const { from_ms = range.from, step_ms = 1, records_in = [] } = rates.data ?? {}
+    const { from_ms = range.from, step_ms = 1, records_in = [], busiest_topics: busiest } = rates.data ?? {}
+    const choice = { ...range, topic: chosen('topic'), limit, busiest }
+    const { lanes, total } = partitionLanes(events, known, partitions, choice)
     /** @type {import('../drawings/timeline.js').Timeline} */
     const picture = {
       ...range,
@@ -119,7 +120,8 @@ export default function history() {
         isLoading
           ? 'Loading older events. '
           : knownFrom > range.from && `Events before ${moment(knownFrom)} are no longer kept. `,
-        total > lanes.length && `Showing the ${lanes.length} of ${counted(total, 'partition')} where most happened. `,
+        total > lanes.length &&
+          `Showing ${lanes.length} of ${counted(total, 'partition')}, chosen by their events and traffic. `,
         total > lanes.length &&
           limit < MOST_LANES &&
           h('button.link', { onclick: () => choose({ lanes: 4 * limit }) }, 'Show more'),
