@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { assertAccessible, exported, launch, newPage, shows, visit } from './browser.js'
-import { Cluster } from './cluster.js'
+import { Cluster, until } from './cluster.js'
 
 const MARKUP = '</text><script>alert(1)</script>'
 
@@ -31,9 +31,42 @@ test('a killed leader appears with its lane, its pause and its steps', async t =
     await shows(page.locator(`[data-step="${step}"]`), /\d m?s$/)
   await shows(page.locator('[data-step="All in sync"]'), 'not yet')
   await shows(page.getByRole('group', { name: 'Events' }), MARKUP)
+  const barEnd = step => page.locator(`[data-step="${step}"] .strong`).getAttribute('x')
+  // A bar is at least three pixels wide.
+  assert.ok(Number(await barEnd('Elected')) <= Number(await barEnd('First write')) + 3)
 
   const picture = await exported(page, 'timeline')
   for (const text of [MARKUP, `broker ${leader}: down`, 'writes paused']) assert.ok(picture.includes(text), text)
   await assertAccessible(page)
+  assert.deepEqual(page.faults, [])
+})
+
+test('an incident names the partition that refused writes, although it kept its leader', async t => {
+  const browser = await launch()
+  t.after(() => browser.close())
+  const cluster = await Cluster.start()
+  t.after(() => cluster.stop())
+  const configs = { 'min.insync.replicas': '3' }
+  await cluster.api('POST', '/topics', { name: 'payments', partitions: 3 })
+  await cluster.api('POST', '/topics', { name: 'idle', partitions: 3, configs })
+  await cluster.api('POST', '/topics', { name: 'ledger', partitions: 1, configs })
+  await cluster.load('payments', 200)
+  await cluster.load('ledger', 50)
+  const { leader, replicas } = await cluster.api('GET', '/topics/ledger/partitions/0')
+  const follower = replicas.find(id => id !== leader)
+  const failover = async (query = '') => (await cluster.api('GET', `/failovers${query}`)).items[0]
+  const page = await newPage(browser, cluster.admins[0])
+  await visit(page, '/history')
+
+  await cluster.control('kill', 'broker', follower)
+  await shows(page.getByRole('group', { name: 'Incidents' }).getByRole('row', { name: 'ledger-0' }), /s so far$/)
+  await shows(page.locator('[data-step="Elected"]'), 'the leader stayed')
+  await shows(page.locator('[data-step="First write"]'), 'still paused')
+  await until('writes have paused for 5 s', async () => (await failover()).pause_ms > 5000)
+
+  await cluster.control('start', 'broker', follower)
+  await shows(page, /Writes paused longest in ledger-0: ([5-9](\.\d)?|\d\d) s, with too few replicas in sync/)
+  await shows(page.locator('[data-step="First write"]'), /\d s$/)
+  assert.equal((await failover('?topic=idle')).pause_ms, null)
   assert.deepEqual(page.faults, [])
 })

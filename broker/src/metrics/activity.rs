@@ -80,7 +80,7 @@ impl Activity {
     }
 
     /// Adds a history entry saying that a replica on this broker has become its partition's leader,
-    /// or has made its first write as the new leader.
+    /// has made its first write as the new leader, or has begun or ceased to refuse writes.
     pub fn took_over(&self, clock: &Clock, takeover: Takeover) {
         {
             let (mut feed, now) = self.lock_feed(clock);

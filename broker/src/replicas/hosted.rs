@@ -16,6 +16,7 @@ use kuorum_metadata::record::{BrokerEventKind, ConfigResource, FencedProducer, G
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
+use kuorum_replication::acks::Acks;
 use kuorum_replication::{IsrReply, Leader};
 use kuorum_storage::{
     AnyDir, DiskActivity, FlushHandle, Flushable, SpaceGauge, SpaceLevel, StorageFailure,
@@ -39,7 +40,7 @@ use crate::replicas::salvage::Salvage;
 use crate::replicas::takeover::TakeoverTimer;
 use crate::replicas::throttle::{RateLimit, Throttle};
 use kuorum_partition::replica_set::Key;
-use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
+use kuorum_partition::{Effects, Partition, ProduceError, ReplicaStats, Truncation};
 
 /// How long `try_with` waits for the partition's lock. An ordinary append finishes within this
 /// time, but a thread that is blocked on the disk while holding the lock does not.
@@ -310,15 +311,40 @@ impl Hosted {
                 &self.sinks.clock,
                 partition.leader().map(Leader::leader_epoch),
             );
-            let takeover =
-                self.takeover
-                    .lock()
-                    .observe(self.key(), leads_in, effects.appended, clock.wall());
+            let has_min_isr = partition.leader().is_some_and(|it| it.admits(Acks::All));
+            let takeover = self.takeover.lock().observe(
+                self.key(),
+                leads_in,
+                effects.appended,
+                has_min_isr,
+                clock.wall(),
+            );
             if let Some(takeover) = takeover {
                 self.sinks.metrics.activity.took_over(clock, takeover);
             }
         }
         result
+    }
+
+    /// Checks that the partition takes a producer's write now, and reports to the controllers when
+    /// it begins to refuse writes for lack of in-sync replicas.
+    pub(crate) fn admit(self: &Arc<Self>, acks: Acks) -> Result<(), ProduceError> {
+        self.with(|partition, _| {
+            let admitted = partition.admit(acks);
+            if matches!(admitted, Err(ProduceError::NotEnoughReplicas))
+                && let Some(leader) = partition.leader()
+            {
+                let clock = &self.sinks.clock;
+                let report = self
+                    .takeover
+                    .lock()
+                    .refuse(leader.partition_epoch(), clock.wall());
+                if let Some(report) = report {
+                    self.sinks.metrics.activity.took_over(clock, report);
+                }
+            }
+            admitted.and_then(|()| partition.check_space())
+        })
     }
 
     pub(super) fn note_damage(&self, partition: &Partition<AnyDir>) {

@@ -39,25 +39,24 @@ pub struct Failover {
     pub cause: String,
     /// Whether the broker handed its leaderships over in a controlled shutdown.
     pub planned: bool,
-    /// The time of the last write before the failover: the latest `last_write_ms` among the
-    /// affected partitions.
+    /// The `last_write_ms` of the worst partition.
     pub last_write_ms: Option<i64>,
     /// When the active controller decided to move leadership away from the broker.
     pub detected_ms: i64,
     /// When all affected partitions had a leader again.
     pub elected_ms: Option<i64>,
-    /// The time of the first write after the failover: the earliest `first_write_ms` among the
-    /// affected partitions.
+    /// The `first_write_ms` of the worst partition. Other partitions may be elected later.
     pub first_write_ms: Option<i64>,
     /// When all affected partitions again had as many in-sync replicas as before the failover.
     pub in_sync_ms: Option<i64>,
-    /// How long the affected partitions received no writes: the milliseconds from `last_write_ms`
-    /// to `first_write_ms`. This includes any time in which producers had nothing to send.
+    /// The length of the worst partition's `pause`, so far; `null` if all partitions were idle.
     pub pause_ms: Option<i64>,
     /// Whether any of the new leaders was elected uncleanly.
     pub unclean: bool,
+    /// How many partitions the broker led.
     pub partition_count: usize,
-    /// Up to 100 of the affected partitions. Partitions that were being written to come first.
+    /// Up to 100 of the partitions that lost their leader or refused writes. The worst comes first:
+    /// the one whose writes were delayed most. Idle partitions come last.
     pub partitions: Vec<FailoverPartition>,
 }
 
@@ -69,17 +68,34 @@ pub struct FailoverPartition {
     /// The new leader; `null` if none has been elected yet.
     pub leader: Option<i32>,
     pub leader_epoch: i32,
-    /// When the new leader last replicated records from the old leader; `null` unless that was
-    /// within the ten seconds before the failover's `detected_ms`.
+    /// The last write before the pause; `null` unless that was within the ten seconds before the
+    /// failover's `detected_ms`, or before the first refused write.
     pub last_write_ms: Option<i64>,
     /// When the new leader began to lead. If it did not report that time, this is when the
     /// controller elected it.
     pub elected_ms: Option<i64>,
-    /// When the new leader first appended records to its log after the election.
+    /// The first write after the election or, if writes were refused, after that ended.
     pub first_write_ms: Option<i64>,
     /// When the partition again had as many in-sync replicas as before the failover.
     pub in_sync_ms: Option<i64>,
     pub unclean: bool,
+    /// True if the broker was only a follower. `elected_ms` is then `null`.
+    #[serde(default)]
+    pub kept_leader: bool,
+    /// `null` if the partition was idle, or its writes were not measured.
+    #[serde(default)]
+    pub pause: Option<WritePause>,
+}
+
+/// A period without writes in a partition that was being written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WritePause {
+    pub from_ms: i64,
+    /// When the pause ended, or the current time if it is `ongoing`.
+    pub to_ms: i64,
+    pub ongoing: bool,
+    /// Whether the leader refused writes because too few replicas were in sync.
+    pub under_min_isr: bool,
 }
 
 /// An unclean election, and the records that were lost in it. The loss becomes known only when a

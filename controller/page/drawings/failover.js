@@ -8,21 +8,29 @@ const [ROW, TOP, LEFT, VALUE_WIDTH] = [30, 26, 92, 84]
 /** Catching up can take thousands of times as long as the other steps, so its bar is cut beyond this factor. */
 const LONGEST_CATCH_UP = 1.6
 
-/** @param {Api.Failover} failover @param {number} width */
+/**
+ * The steps up to the first write are those of one partition, because only then are they in order.
+ * @param {Api.Failover} failover @param {number} width
+ */
 export function drawFailover(failover, width) {
+  const worst = failover.partitions.find(({ pause }) => pause)
   const start = Math.min(failover.last_write_ms ?? Infinity, failover.detected_ms)
   /** @type {[string, Api.Known, string][]} */
   const steps = [
     ['Detected', failover.detected_ms, ''],
-    ['Elected', failover.elected_ms, 'not measured, or no leader yet'],
-    ['First write', failover.first_write_ms, 'none measured'],
+    [
+      'Elected',
+      (worst ?? failover).elected_ms,
+      (worst?.kept_leader ?? !failover.partition_count) ? 'the leader stayed' : 'no leader yet',
+    ],
+    ['First write', worst?.first_write_ms, worst?.pause?.ongoing ? 'still paused' : 'none measured'],
     ['All in sync', failover.in_sync_ms, 'not yet'],
   ]
   const times = steps.map(([, at]) => Math.max(0, (at ?? start) - start))
   const serving = Math.max(1, ...times.slice(0, -1))
   const longest = Math.min(Math.max(serving, ...times), serving * LONGEST_CATCH_UP)
   const x = (/** @type {number} */ ms) => LEFT + Math.min(1, ms / longest) * (width - LEFT - VALUE_WIDTH)
-  const origin = failover.last_write_ms == null ? 'the decision' : 'the last write'
+  const origin = start === failover.last_write_ms ? 'the last write' : 'the decision'
   return canvas(
     `Steps of the failover from broker ${failover.broker}`,
     width,

@@ -6,6 +6,7 @@ import { path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { MINUTE, SECOND, UNKNOWN, counted, duration, moment, number, plainCause, sentence } from '../lib/format.js'
 import { chosen, link } from '../lib/route.js'
+import { partitionLink } from './cells.js'
 import { exportButton, figure } from './figure.js'
 import { badge, card, notice } from './panel.js'
 import { table } from './table.js'
@@ -25,8 +26,18 @@ export const incidentsOf = (failovers, elections) =>
   ].sort((a, b) => b.at - a.at)
 
 /** @param {Api.Failover} failover */
-export const pauseOf = ({ first_write_ms: end, pause_ms: length }) =>
-  end == null || length == null ? [] : [{ from: end - length, to: end }]
+export const pauseOf = ({ partitions: [{ pause }] }) => (pause ? [{ from: pause.from_ms, to: pause.to_ms }] : [])
+
+/** @param {Api.Failover} failover */
+const pauseLength = ({ pause_ms, partitions: [{ pause }] }) => duration(pause_ms) + (pause?.ongoing ? ' so far' : '')
+
+/** @param {Api.Failover} failover */
+function worstPause(failover) {
+  const [{ topic, partition, pause }] = failover.partitions
+  if (!pause) return ''
+  const reason = pause.under_min_isr ? ', with too few replicas in sync' : ''
+  return ` Writes paused longest in ${topic}-${partition}: ${pauseLength(failover)}${reason}.`
+}
 
 /** @param {Api.Failover} failover */
 const failoverTitle = ({ broker, planned }) => (planned ? `Broker ${broker} handed over` : `Broker ${broker} failed`)
@@ -44,8 +55,9 @@ function lostRecords({ failover, election }) {
 
 /** @param {Incident} incident */
 function zoomLink({ id, at, failover, election }) {
-  const end = Math.min(failover?.in_sync_ms ?? at + 10 * SECOND, at + MINUTE)
-  const from = (failover?.last_write_ms ?? at) - (election ? 20 : 5) * SECOND
+  const settled = Math.min(failover?.in_sync_ms ?? at + 10 * SECOND, at + MINUTE)
+  const end = Math.max(settled, failover?.partitions[0].pause?.to_ms ?? at)
+  const from = Math.min(failover?.last_write_ms ?? at, at) - (election ? 20 : 5) * SECOND
   return link('/history', { from, to: end + 5 * SECOND, topic: election?.topic ?? chosen('topic'), incident: id })
 }
 
@@ -63,10 +75,11 @@ export const incidentTable = incidents =>
       cell: ({ failover, election }) => h('span.quiet', plainCause((failover ?? election)?.cause ?? '')),
     },
     { name: 'Partitions', kind: 'number', cell: ({ failover }) => number(failover?.partition_count ?? 1) },
+    { name: 'Writes paused', kind: 'number', cell: ({ failover }) => (failover ? pauseLength(failover) : UNKNOWN) },
     {
-      name: 'Writes paused',
-      kind: 'number',
-      cell: ({ failover }) => (failover ? duration(failover.pause_ms) : UNKNOWN),
+      name: 'Worst partition',
+      kind: 'wide',
+      cell: ({ failover }) => (failover?.partitions[0].pause ? partitionLink(failover.partitions[0]) : UNKNOWN),
     },
     { name: 'Records cut off', kind: 'number', cell: lostRecords },
   ])
@@ -76,7 +89,7 @@ export const failoverCard = failover =>
   card(
     {
       title: `${failoverTitle(failover)} at ${moment(failover.detected_ms)}`,
-      about: `${sentence(failover.cause)} It led ${counted(failover.partition_count, 'partition')}.`,
+      about: `${sentence(failover.cause)} It led ${counted(failover.partition_count, 'partition')}.${worstPause(failover)}`,
       actions: exportButton('failover'),
     },
     h(

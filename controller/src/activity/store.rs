@@ -4,15 +4,15 @@
 //! Invariant: memory is bounded. A period that a broker has not reported counts as unknown, not as
 //! zero traffic.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
 
 use kuorum_admin_api::{BrokerRates, RateSeries};
 use kuorum_metadata::rpc::activity::{
-    ActivityCursor, ActivityEntry, ActivityReport, BROKER_INTERVAL_MS, TOPIC_INTERVAL_MS, Takeover,
-    TrafficCounts,
+    ActivityCursor, ActivityEntry, ActivityReport, BROKER_INTERVAL_MS, Refusal, TOPIC_INTERVAL_MS,
+    Takeover, TrafficCounts,
 };
-use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex, Timestamp, TopicId};
+use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, Timestamp, TopicId};
 
 /// How long traffic is kept.
 const RETENTION_MS: i64 = 3_600_000;
@@ -26,7 +26,7 @@ const MAX_TOPIC_INTERVALS: usize = 36_000;
 /// its traffic.
 const MAX_PERIODS: usize = 1_000;
 /// The maximum number of takeovers (reports that a broker became a partition's leader) to keep. It
-/// equals the default size of the event history.
+/// equals the default size of the event history. As many refusals are kept.
 const MAX_TAKEOVERS: usize = 20_000;
 /// Cluster-wide totals wait for a broker's next traffic report only if its last report is at most
 /// this old.
@@ -36,6 +36,7 @@ const EXPECTED_WITHIN_MS: i64 = 1_500;
 /// half the memory of a 64-bit integer, and is precise enough for computing rates.
 type Counts = [f32; 4];
 type TakeoverKey = (TopicId, PartitionIndex, LeaderEpoch);
+type RefusalKey = (TopicId, PartitionIndex, PartitionEpoch);
 
 /// Consecutive intervals of equal length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,9 @@ pub struct Store {
     takeovers: HashMap<TakeoverKey, Takeover>,
     /// The keys of `takeovers`, oldest first.
     takeover_order: VecDeque<TakeoverKey>,
+    refusals: BTreeMap<RefusalKey, Refusal>,
+    /// The keys of `refusals`, oldest first.
+    refusal_order: VecDeque<RefusalKey>,
 }
 
 #[derive(Debug, Default)]
@@ -98,6 +102,21 @@ impl Store {
                     {
                         self.takeovers.remove(&oldest);
                     }
+                    if let Some(refusal) = takeover.refusal {
+                        let key = (
+                            takeover.topic_id,
+                            takeover.partition,
+                            refusal.partition_epoch,
+                        );
+                        if self.refusals.insert(key, refusal).is_none() {
+                            self.refusal_order.push_back(key);
+                        }
+                    }
+                    if self.refusal_order.len() > MAX_TAKEOVERS
+                        && let Some(oldest) = self.refusal_order.pop_front()
+                    {
+                        self.refusals.remove(&oldest);
+                    }
                 }
             }
         }
@@ -134,6 +153,33 @@ impl Store {
         epoch: LeaderEpoch,
     ) -> Option<Takeover> {
         self.takeovers.get(&(topic_id, partition, epoch)).copied()
+    }
+
+    /// Returns a partition's refusals from this partition epoch on, oldest first.
+    pub fn refusals(
+        &self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        since: PartitionEpoch,
+    ) -> impl Iterator<Item = Refusal> {
+        let later = self.refusals.range((topic_id, partition, since)..);
+        later
+            .take_while(move |(key, _)| (key.0, key.1) == (topic_id, partition))
+            .map(|(_, refusal)| *refusal)
+    }
+
+    /// Returns the topics to which a broker took writes in an interval that overlaps `period`.
+    pub fn written_topics(&self, broker: BrokerId, period: Range<i64>) -> BTreeSet<TopicId> {
+        let Some(traffic) = self.brokers.get(&broker) else {
+            return BTreeSet::new();
+        };
+        let from = period.start - period.start.rem_euclid(TOPIC_INTERVAL_MS);
+        let all = traffic
+            .topics
+            .range((from, TopicId::ZERO)..(period.end, TopicId::ZERO));
+        all.filter(|(_, [records_in, ..])| *records_in > 0.0)
+            .map(|((_, topic_id), _)| *topic_id)
+            .collect()
     }
 
     /// Returns the time up to which all live brokers have reported their traffic. Cluster-wide

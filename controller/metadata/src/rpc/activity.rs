@@ -3,7 +3,7 @@
 //!
 //! The compatibility rules of [`super::internal`] apply. Times are by the broker's clock.
 
-use kuorum_protocol::{LeaderEpoch, PartitionIndex, Timestamp, TopicId};
+use kuorum_protocol::{LeaderEpoch, PartitionEpoch, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// GET [`ActivityCursor`] → [`ActivityReport`]. If there is nothing new, the broker waits for up to
@@ -74,7 +74,8 @@ impl std::ops::AddAssign for TrafficCounts {
 }
 
 /// Reports that a broker became leader of a partition. The broker sends the report again after its
-/// first write as leader.
+/// first write as leader, and whenever a [`Refusal`] begins or ends. A refusal has no entry of its
+/// own, because older controllers could not parse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
     pub topic_id: TopicId,
@@ -83,5 +84,23 @@ pub struct Takeover {
     /// When this replica last appended records to its log before it became the leader.
     pub last_write: Option<Timestamp>,
     pub at: Timestamp,
+    pub first_write: Option<Timestamp>,
+    /// The longest time between two of the writes that led up to `last_write`.
+    #[serde(default)]
+    pub write_gap_ms: Option<i64>,
+    /// The latest refusal in this leader epoch.
+    #[serde(default)]
+    pub refusal: Option<Refusal>,
+}
+
+/// A period in which a leader refused writes because too few replicas were in sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// Tells which change of the ISR caused the refusal, without comparing clocks.
+    pub partition_epoch: PartitionEpoch,
+    pub last_write: Option<Timestamp>,
+    /// When the first write was refused.
+    pub at: Timestamp,
+    /// The first write after enough replicas were in sync again.
     pub first_write: Option<Timestamp>,
 }

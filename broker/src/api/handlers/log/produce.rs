@@ -220,9 +220,7 @@ fn append_one(
     let now = cx.clock.now();
     // First check that the partition accepts writes, so that a broker that is not the leader does
     // not spend time validating the batch.
-    hosted
-        .with(|partition, _| partition.admit(acks).and_then(|()| partition.check_space()))
-        .map_err(PartitionError::Partition)?;
+    hosted.admit(acks).map_err(PartitionError::Partition)?;
     let log_checks = |id| hosted.with(|partition, _| partition.knows_sequence_of(id));
     if sequenced.is_some_and(|it| cx.refused_batches.overtakes(it, log_checks)) {
         return Err(PartitionError::Overtakes);

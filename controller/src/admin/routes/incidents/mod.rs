@@ -1,6 +1,7 @@
 //! `GET /failovers` and `GET /unclean-elections`: summaries of the event history.
 
 mod failovers;
+mod pause;
 mod unclean;
 
 use std::sync::Arc;
@@ -8,8 +9,9 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{Failover, IncidentQuery, Page, PageQuery, UncleanElection, moment};
-use kuorum_metadata::Event;
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
+use kuorum_metadata::{Event, MetadataImage};
+use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::admin::Admin;
 use crate::admin::auth::access::Access;
@@ -28,9 +30,27 @@ pub(crate) async fn list_failovers(
     Query(query): Query<IncidentQuery>,
 ) -> Result<Json<Page<Failover>>, ApiError> {
     let events = events(&admin, &access, &query)?;
-    let found = failovers::find(&events, &admin.activity.lock());
+    let image = admin.quorum.image();
+    let present = failovers::Present {
+        now: admin.clock.wall().0,
+        is_blocked: &|topic_id, index| is_blocked(&image, topic_id, index),
+    };
+    let found = failovers::find(&events, &admin.activity.lock(), &present);
     newest_first("failovers", &access, query, found, |it| {
         (it.id, it.detected_ms)
+    })
+}
+
+/// Whether a partition exists and cannot take a write with `acks=all`.
+fn is_blocked(image: &MetadataImage, topic_id: TopicId, index: PartitionIndex) -> bool {
+    let found = image
+        .topic_by_id(topic_id)
+        .zip(image.partition(topic_id, index));
+    found.is_some_and(|(topic, partition)| {
+        let needed = image
+            .min_insync_replicas(&topic.name)
+            .min(partition.replication_factor());
+        partition.leader.is_none() || partition.isr.len() < needed
     })
 }
 

@@ -1,14 +1,14 @@
 use kuorum_metadata::EventId;
 use kuorum_metadata::events::{EventKind, IsrChange};
-use kuorum_metadata::rpc::activity::{ActivityEntry, ActivityReport, Takeover};
-use kuorum_protocol::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Timestamp, TopicId,
+use kuorum_metadata::rpc::activity::{
+    ActivityEntry, ActivityReport, Refusal, Takeover, TrafficCounts,
 };
+use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 
 use super::*;
 use crate::activity::Store;
 
-/// A history in which each decision's metadata offset is also its time.
+/// A history in which each decision's metadata offset is also its time and its partition epoch.
 #[derive(Default)]
 struct Story(Vec<Arc<Event>>);
 
@@ -16,7 +16,53 @@ fn brokers(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
+fn takeover(partition: i32, last_write: i64, first_write: i64, gap: i64) -> Takeover {
+    Takeover {
+        topic_id: TopicId::ZERO,
+        partition,
+        leader_epoch: LeaderEpoch(1),
+        last_write: Some(Timestamp(last_write)),
+        at: Timestamp(50_005),
+        first_write: Some(Timestamp(first_write)),
+        write_gap_ms: Some(gap),
+        refusal: None,
+    }
+}
+
+fn refusal(partition: i32, since: i64, first_write: Option<i64>) -> ActivityEntry {
+    ActivityEntry::Takeover(Takeover {
+        leader_epoch: LeaderEpoch(0),
+        refusal: Some(Refusal {
+            partition_epoch: PartitionEpoch(since as i32),
+            last_write: Some(Timestamp(since)),
+            at: Timestamp(since + 10),
+            first_write: first_write.map(Timestamp),
+        }),
+        ..takeover(partition, 0, 0, 0)
+    })
+}
+
+fn reported(entries: Vec<ActivityEntry>) -> Store {
+    let mut store = Store::default();
+    store.add(
+        BrokerId(1),
+        &ActivityReport {
+            entries,
+            ..ActivityReport::default()
+        },
+    );
+    store
+}
+
 impl Story {
+    fn failovers(&self, activity: &Store) -> Vec<Failover> {
+        let present = failovers::Present {
+            now: 80_000,
+            is_blocked: &|_, _| true,
+        };
+        failovers::find(&self.0, activity, &present)
+    }
+
     fn add(&mut self, at: i64, partition: Option<i32>, broker: Option<i32>, what: EventKind) {
         self.0.push(Arc::new(Event {
             id: EventId::new(at, self.0.len() + 1),
@@ -54,7 +100,7 @@ impl Story {
             previous_leader: previous.map(BrokerId),
             leader_epoch: LeaderEpoch(epoch),
             previous_leader_epoch: LeaderEpoch(epoch - 1),
-            partition_epoch: PartitionEpoch(0),
+            partition_epoch: PartitionEpoch(at as i32),
             unclean: false,
         };
         self.add(at, Some(partition), None, what);
@@ -65,9 +111,9 @@ impl Story {
             isr: brokers(after),
             previous_isr: brokers(before),
             elr: Vec::new(),
-            leader: None,
+            leader: after.first().copied().map(BrokerId),
             leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
+            partition_epoch: PartitionEpoch(at as i32),
         };
         let kind = if after.len() < before.len() {
             EventKind::IsrShrunk
@@ -95,7 +141,7 @@ impl Story {
 fn a_failover_has_each_step_once_it_is_reached() {
     let (mut story, mut activity) = (Story::default(), Store::default());
     let steps = |story: &Story, activity: &Store| {
-        let found = failovers::find(&story.0, activity);
+        let found = story.failovers(activity);
         assert_eq!(found.len(), 1, "{found:?}");
         let it = &found[0];
         assert_eq!(
@@ -131,6 +177,8 @@ fn a_failover_has_each_step_once_it_is_reached() {
             last_write: Some(Timestamp(last_write)),
             at: Timestamp(at),
             first_write: Some(Timestamp(first_write)),
+            write_gap_ms: None,
+            refusal: None,
         })
     });
     let report = ActivityReport {
@@ -150,10 +198,69 @@ fn a_failover_has_each_step_once_it_is_reached() {
     story.isr(55_000, 0, &[1, 2], &[1, 2, 3]);
     assert_eq!(steps(&story, &activity)[3], Some(52_000));
     assert_eq!(
-        failovers::find(&story.0, &activity)[0].partitions[1].last_write_ms,
+        story.failovers(&activity)[0].partitions[1].last_write_ms,
         None,
         "it was idle"
     );
+}
+
+#[test]
+fn a_failover_reports_the_worst_partition_that_was_being_written() {
+    let mut story = Story::default();
+    story.fence(50_000, 1);
+    for partition in [0, 1] {
+        story.lead(50_000, partition, Some(1), Some(2), 1);
+        story.isr(50_000, partition, &[1, 2, 3], &[2, 3]);
+    }
+    story.isr(50_000, 2, &[2, 3, 1], &[2, 3]);
+    story.lead(50_000, 3, Some(1), None, 1);
+    let moved = |partition, last, first, gap| {
+        ActivityEntry::Takeover(takeover(partition, last, first, gap))
+    };
+    let traffic = |at| ActivityEntry::Traffic {
+        at: Timestamp(at),
+        topic_id: Some(TopicId::ZERO),
+        counts: TrafficCounts {
+            records_in: 1,
+            ..TrafficCounts::default()
+        },
+    };
+    for (name, entry, partition, pause) in [
+        ("slower", moved(1, 49_900, 53_900, 10), 1, 4_000),
+        ("idle", moved(1, 9, 53_900, 10), 0, 266),
+        ("seldom written", moved(1, 48_000, 53_000, 5_000), 0, 266),
+        ("refused", refusal(2, 50_000, Some(70_000)), 2, 20_000),
+        ("still refusing", refusal(2, 50_000, None), 2, 30_000),
+        ("refused earlier", refusal(2, 20_000, None), 0, 266),
+        ("offline", traffic(45_000), 3, 30_000),
+        ("offline and idle", traffic(20_000), 0, 266),
+    ] {
+        let activity = reported(vec![moved(0, 49_900, 50_166, 10), entry]);
+        let it = story.failovers(&activity).remove(0);
+        assert_eq!(
+            (it.partitions[0].partition, it.pause_ms, it.partition_count),
+            (partition, Some(pause), 3),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_lost_follower_is_an_incident_only_if_it_made_the_leader_refuse_writes() {
+    let mut story = Story::default();
+    story.fence(40_000, 3);
+    story.isr(40_000, 0, &[1, 2, 3], &[1, 2]);
+    story.fence(50_000, 2);
+    story.isr(50_000, 0, &[1, 2], &[1]);
+    assert!(story.failovers(&Store::default()).is_empty());
+    let activity = reported(vec![refusal(0, 50_000, None)]);
+    let pauses = |story: &Story| {
+        let found = story.failovers(&activity).into_iter();
+        Vec::from_iter(found.map(|it| (it.broker, it.elected_ms, it.pause_ms)))
+    };
+    assert_eq!(pauses(&story), [(2, None, Some(30_000))]);
+    story.isr(60_000, 0, &[1], &[1, 2]);
+    assert_eq!(pauses(&story), [(2, None, Some(10_000))]);
 }
 
 #[test]
