@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::{PageQuery, ShareProgress, ShareSummary};
+use crate::{PageQuery, PartitionOffset, ShareProgress, ShareSummary};
 
 /// A page of groups, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -213,6 +213,9 @@ pub enum ResetTo {
     Timestamp,
     /// The committed offset plus `value`.
     Shift,
+    /// The `offsets` of each of the `topics`, such as those that a dry run showed. If one is outside
+    /// its log, nothing is changed.
+    Exact,
 }
 
 /// The offsets of one partition from which its reset is planned.
@@ -234,7 +237,7 @@ impl ResetTo {
         let wanted = match (self, partition.at_time, partition.committed) {
             (Self::Earliest, ..) => start,
             (Self::Latest, ..) => end,
-            (Self::Offset, ..) => value,
+            (Self::Offset | Self::Exact, ..) => value,
             (Self::Timestamp, Some(offset), _) => offset,
             (Self::Timestamp, None, _) => {
                 let remark = "no record at or after that time: the end";
@@ -263,6 +266,9 @@ pub struct ResetTopic {
     /// The partitions to reset. Omit to reset all. An empty list is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Vec<i32>>,
+    /// With `exact`, instead of `partitions`: the partitions and their new offsets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsets: Option<Vec<PartitionOffset>>,
 }
 
 /// The result of an offset reset or its dry run.

@@ -9,6 +9,7 @@ import { toast } from './toast.js'
 
 /** @import { Child } from '../lib/dom.js' */
 /** @typedef {Record<string, string>} Values */
+/** @typedef {{body?: object}} Plan Where a preview leaves the request that does exactly what it shows. */
 
 /**
  * @typedef {object} Change
@@ -16,9 +17,9 @@ import { toast } from './toast.js'
  * @property {string} verb The text of the button that makes the change.
  * @property {Child} [about]
  * @property {(values: Values) => Child} [fields]
- * @property {(values: Values) => Promise<Child>} [preview] Shows the result of a dry run.
+ * @property {(values: Values, plan: Plan) => Promise<Child>} [preview] Shows the result of a dry run.
  * @property {string} [typed] The name that confirms a destructive change.
- * @property {(values: Values) => Promise<string>} run Makes the change and says what was done.
+ * @property {(values: Values, plan: Plan) => Promise<string>} run Makes the change and says what was done.
  */
 
 const TYPING_PAUSE_MS = 250
@@ -40,6 +41,8 @@ function ask({ title, verb, about, fields, preview, typed, run }) {
   const form = dialog.appendChild(document.createElement('form'))
   /** @type {Child} */
   let previewed = null
+  /** @type {Plan} */
+  let plan = {}
   let [problem, isRunning, edits, timer] = ['', false, 0, 0]
   const isReady = () => !isRunning && (!preview || previewed) && (!typed || valuesOf(form).typed === printable(typed))
 
@@ -63,9 +66,11 @@ function ask({ title, verb, about, fields, preview, typed, run }) {
   function previewAfter(delayMs) {
     const edit = ++edits
     previewed = null
+    // Each preview gets its own, so that a late response cannot replace the plan that is shown.
+    plan = {}
     clearTimeout(timer)
     timer = setTimeout(async () => {
-      const [result] = await Promise.allSettled([form.checkValidity() ? preview?.(valuesOf(form)) : null])
+      const [result] = await Promise.allSettled([form.checkValidity() ? preview?.(valuesOf(form), plan) : null])
       if (edit !== edits) return
       if (result.status === 'fulfilled') previewed = result.value
       else problem = result.reason.message
@@ -87,7 +92,7 @@ function ask({ title, verb, about, fields, preview, typed, run }) {
     isRunning = true
     draw()
     try {
-      toast(await run(valuesOf(form)))
+      toast(await run(valuesOf(form), plan))
       dialog.close()
     } catch (error) {
       problem = /** @type {Error} */ (error).message

@@ -33,13 +33,8 @@ function addPartitions(name) {
 
 /** @param {string} name @returns {Change} */
 function truncate(name) {
-  /** @param {Values} values @param {object} more @returns {Promise<Api.List<Api.PartitionTruncated>>} */
-  const request = ({ partition, before }, more) =>
-    send('POST', path`/topics/${name}/truncate`, {
-      partition: partition ? Number(partition) : undefined,
-      before_timestamp: before ? new Date(before).getTime() : undefined,
-      ...more,
-    })
+  /** @param {object} body @returns {Promise<Api.List<Api.PartitionTruncated>>} */
+  const request = body => send('POST', path`/topics/${name}/truncate`, body)
   return {
     title: `Delete records of ${name}`,
     verb: 'Delete records',
@@ -49,22 +44,30 @@ function truncate(name) {
       field('Partition', 'partition', { type: 'number', min: 0, placeholder: 'All' }),
       field('Written before', 'before', { type: 'datetime-local', step: 1 }, 'Leave it empty to delete all.'),
     ],
-    preview: async values =>
-      table('Records to delete', (await request(values, { dry_run: true })).items, [
+    async preview({ partition, before }, plan) {
+      const { items } = await request({
+        partition: partition ? Number(partition) : undefined,
+        before_timestamp: before ? new Date(before).getTime() : undefined,
+        dry_run: true,
+      })
+      const known = items.filter(({ error }) => !error)
+      plan.body = { before_offsets: known.map(it => ({ partition: it.partition, offset: it.new_log_start_offset })) }
+      return table('Records to delete', items, [
         { name: 'Partition', cell: ({ partition }) => partition },
         { name: 'Starts at', kind: 'number', cell: ({ log_start_offset }) => number(log_start_offset) },
         {
           name: 'Will start at',
           kind: 'number',
-          cell: ({ new_log_start_offset, error }) => error ?? number(new_log_start_offset),
+          cell: ({ new_log_start_offset, error }) => (error ? `Unchanged: ${error}` : number(new_log_start_offset)),
         },
-      ]),
-    async run(values) {
-      const { items } = await request(values, { confirm: name })
+      ])
+    },
+    async run(_, { body }) {
+      const { items } = await request({ before_offsets: [], ...body, confirm: name })
       const failed = items.filter(({ error }) => error)
       if (failed.length)
         throw new Error(`${failed.length} of ${counted(items.length, 'partition')} failed: ${failed[0].error}`)
-      return 'The records were deleted'
+      return `The records of ${counted(items.length, 'partition')} were deleted`
     },
   }
 }

@@ -11,7 +11,7 @@ import { badge, card, empty, gaps, heading, loaded, notice, prose, tiles } from 
 import { blockedKeys, shareNotices, sharePartitions } from '../parts/share-group.js'
 import { table } from '../parts/table.js'
 
-/** @import { Change, Values } from '../parts/dialog.js' */
+/** @import { Change } from '../parts/dialog.js' */
 
 /** @type {import('../parts/fields.js').Options} */
 const TARGETS = [
@@ -22,16 +22,21 @@ const TARGETS = [
   ['shift', 'A number of records from here'],
 ]
 
+/** The request that commits the offsets of a dry run. @param {Api.OffsetReset[]} items */
+function exactReset(items) {
+  const moved = items.filter(({ new_offset }) => new_offset !== null)
+  if (!moved.length) throw new Error('The group has no committed offsets to move.')
+  const topics = [...new Set(moved.map(({ topic }) => topic))].map(topic => ({
+    topic,
+    offsets: moved.filter(it => it.topic === topic).map(it => ({ partition: it.partition, offset: it.new_offset })),
+  }))
+  return { to: 'exact', topics }
+}
+
 /** @param {Api.GroupDetail} group @returns {Change} */
 function reset({ name, partitions }) {
-  /** @param {Values} values @param {boolean} dry_run @returns {Promise<Api.List<Api.OffsetReset>>} */
-  const request = ({ to, topic, time, amount }, dry_run) =>
-    send('PUT', path`/groups/${name}/offsets`, {
-      to,
-      value: time ? new Date(time).getTime() : amount ? Number(amount) : undefined,
-      topics: topic ? [{ topic }] : undefined,
-      dry_run,
-    })
+  /** @param {object} [body] @returns {Promise<Api.List<Api.OffsetReset>>} */
+  const request = body => send('PUT', path`/groups/${name}/offsets`, body)
   return {
     title: `Reset the offsets of ${name}`,
     verb: 'Reset offsets',
@@ -44,8 +49,15 @@ function reset({ name, partitions }) {
       to === 'offset' && field('Offset', 'amount', { type: 'number', min: 0, required: true }),
       to === 'shift' && field('Records', 'amount', { type: 'number', required: true }, 'A negative number moves back.'),
     ],
-    preview: async values =>
-      table('Preview', (await request(values, true)).items, [
+    async preview({ to, topic, time, amount }, plan) {
+      const { items } = await request({
+        to,
+        value: time ? new Date(time).getTime() : amount ? Number(amount) : undefined,
+        topics: topic ? [{ topic }] : undefined,
+        dry_run: true,
+      })
+      plan.body = exactReset(items)
+      return table('Preview', items, [
         {
           name: 'Partition',
           kind: 'wide',
@@ -54,10 +66,10 @@ function reset({ name, partitions }) {
         { name: 'Now', kind: 'number', cell: ({ committed_offset }) => number(committed_offset) },
         { name: 'After', kind: 'number', cell: ({ new_offset }) => h('strong', number(new_offset)) },
         { name: 'Left to read', kind: 'number', cell: ({ lag }) => number(lag) },
-      ]),
-    async run(values) {
-      const { items } = await request(values, false)
-      return `Reset ${counted(items.filter(({ new_offset }) => new_offset !== null).length, 'partition')}`
+      ])
+    },
+    async run(_, { body }) {
+      return `Reset ${counted((await request(body)).items.length, 'partition')}`
     },
   }
 }

@@ -1,13 +1,14 @@
 //! Resets a consumer group's offsets or a share group's start offsets, and deletes groups.
 //!
-//! An offset outside the log is clamped to the nearest valid one, with a remark in the result.
+//! An offset outside the log is clamped to the nearest valid one, with a remark in the result. An
+//! exact reset is refused instead.
 //!
 //! Invariant: only an empty group is changed; otherwise the error lists its members. The whole
 //! reset is planned before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kuorum_admin_api::{OffsetReset, ResetPartition, ResetTo};
+use kuorum_admin_api::{OffsetReset, PartitionOffset, ResetPartition, ResetTo};
 use kuorum_coordinator::group::share::ShareGroup;
 use kuorum_coordinator::{Commit, Committer, GroupDescription, State};
 use kuorum_metadata::MetadataImage;
@@ -29,6 +30,9 @@ pub(super) struct Chosen {
     pub topic: String,
     #[serde(default)]
     pub partitions: Option<Vec<PartitionIndex>>,
+    /// The selection of an exact reset.
+    #[serde(default)]
+    pub offsets: Option<Vec<PartitionOffset>>,
 }
 
 /// An offset reset request. Unlike the admin API's `ResetOffsets`, it accepts unknown fields,
@@ -66,12 +70,16 @@ fn selected_partitions(
     for Chosen {
         topic: name,
         partitions: some,
+        offsets,
     } in chosen
     {
         let topic = image.topic(name);
         let topic = topic.ok_or_else(|| unknown(format!("there is no topic {name:?}")))?;
         let all = || topic.partitions.keys().copied().collect();
-        for partition in some.clone().unwrap_or_else(all) {
+        let exact: Option<Vec<PartitionIndex>> = offsets
+            .as_ref()
+            .map(|offsets| offsets.iter().map(|it| it.partition).collect());
+        for partition in exact.or_else(|| some.clone()).unwrap_or_else(all) {
             if topic.partition(partition).is_none() {
                 return Err(unknown(format!(
                     "topic {name} has no partition {partition}"
@@ -213,6 +221,11 @@ impl GroupWatch {
             })
             .collect();
         let answers = self.leaders.ask(&queries).await;
+        let mut exact = BTreeMap::new();
+        for chosen in reset.topics.iter().flatten() {
+            let offsets = chosen.offsets.iter().flatten();
+            exact.extend(offsets.map(|it| ((chosen.topic.clone(), it.partition), it.offset)));
+        }
         let mut steps = Vec::with_capacity(queries.len());
         for (
             OffsetsQuery {
@@ -227,14 +240,20 @@ impl GroupWatch {
                 );
                 return Err(RpcError::new(ErrorCode::LeaderNotAvailable, sentence));
             };
-            let committed_offset = committed.get(&(topic.clone(), partition)).copied();
+            let key = (topic.clone(), partition);
+            let committed_offset = committed.get(&key).copied();
             let offsets = ResetPartition {
                 start: place.start.0,
                 end: place.end.0,
                 committed: committed_offset,
                 at_time: place.at_time.map(|offset| offset.0),
             };
-            let (new_offset, remark) = reset.to.plan(reset.value, offsets);
+            let value = exact.get(&key).copied().unwrap_or(reset.value);
+            let (new_offset, remark) = reset.to.plan(value, offsets);
+            if let (ResetTo::Exact, Some(remark)) = (reset.to, &remark) {
+                let sentence = format!("nothing was changed: in {topic}-{partition}, {remark}");
+                return Err(RpcError::new(ErrorCode::OffsetOutOfRange, sentence));
+            }
             steps.push(OffsetReset {
                 topic,
                 partition,

@@ -7,7 +7,7 @@ use axum::http::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use kuorum_admin_api::ResetTo;
+use kuorum_admin_api::{PartitionOffset, ResetTo};
 use kuorum_coordinator::{Commit, Committer, Join, Protocol};
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_transport::http::client::{self, Body, Transport};
@@ -141,6 +141,7 @@ impl Fixture {
         let orders = Chosen {
             topic: "orders".to_owned(),
             partitions: None,
+            offsets: None,
         };
         Reset {
             group: GROUP.to_owned(),
@@ -207,6 +208,15 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
         let done = watch.reset(&fixture.reset(to, value, false)).await;
         assert!(done.is_ok(), "{to:?}: {done:?}");
         assert_eq!(fixture.committed().await, Some(expected), "{to:?} {value}");
+    }
+    for (offset, is_done, expected) in [(0, true, 0), (3, false, 0), (1, true, 1)] {
+        let mut exact = fixture.reset(ResetTo::Exact, 0, false);
+        exact.topics.as_mut().expect("some")[0].offsets = Some(vec![PartitionOffset {
+            partition: 0,
+            offset,
+        }]);
+        assert_eq!(watch.reset(&exact).await.is_ok(), is_done, "{offset}");
+        assert_eq!(fixture.committed().await, Some(expected), "{offset}");
     }
     let mut unknown = fixture.reset(ResetTo::Latest, 0, false);
     unknown.topics.as_mut().expect("some")[0].partitions = Some(vec![7]);

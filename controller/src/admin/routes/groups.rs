@@ -4,13 +4,14 @@
 //! Invariant: a group cannot be modified while it has members.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{
     Group, GroupDetail, GroupLags, GroupPage, GroupQuery, LagQuery, NameQuery, OffsetsReset,
-    ResetOffsets, ResetTo, moment,
+    PartitionOffset, ResetOffsets, ResetTo, moment,
 };
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::rpc::RpcError;
@@ -190,16 +191,39 @@ pub(crate) async fn reset(
 }
 
 fn check(reset: &ResetOffsets) -> Result<(), ApiError> {
-    let wants_value = !matches!(reset.to, ResetTo::Earliest | ResetTo::Latest);
+    let wants_value = !matches!(
+        reset.to,
+        ResetTo::Earliest | ResetTo::Latest | ResetTo::Exact
+    );
     let detail = match (wants_value, reset.value) {
         (true, None) => "value is missing: offset, timestamp and shift require it",
-        (false, Some(_)) => "earliest and latest take no value",
+        (false, Some(_)) => "earliest, latest and exact take no value",
         (true, Some(value)) if value < 0 && reset.to != ResetTo::Shift => {
             "only shift takes a value below 0"
         }
-        _ => return reject_empty_lists(reset),
+        _ => return reject_empty_lists(reset).and_then(|()| check_offsets(reset)),
     };
     Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/value"))
+}
+
+/// Checks that an exact reset, and no other, has one offset for each of its partitions.
+fn check_offsets(reset: &ResetOffsets) -> Result<(), ApiError> {
+    let is_exact = reset.to == ResetTo::Exact;
+    let mut seen = BTreeSet::new();
+    let problem = match &reset.topics {
+        None => is_exact.then_some("exact requires topics"),
+        Some(topics) => topics.iter().find_map(|chosen| match &chosen.offsets {
+            None => is_exact.then_some("exact requires the offsets of each topic"),
+            Some(_) if !is_exact => Some("only exact takes offsets"),
+            Some(_) if chosen.partitions.is_some() => Some("give offsets or partitions, not both"),
+            Some(_) if !seen.insert(&chosen.topic) => Some("a topic is listed twice"),
+            Some(offsets) => PartitionOffset::problem(offsets),
+        }),
+    };
+    match problem {
+        Some(detail) => Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/topics")),
+        None => Ok(()),
+    }
 }
 
 /// Rejects empty topic or partition lists, which the caller might expect to mean "all".
@@ -275,6 +299,35 @@ mod tests {
                 dry_run: false,
             };
             assert_eq!(check(&reset).is_ok(), is_sound, "{to:?} {value:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_exact_reset_has_offsets() {
+        use serde_json::json;
+        let at = json!({"partition": 0, "offset": 200});
+        let topic = json!({"topic": "a", "offsets": [at]});
+        for (to, topics, is_sound) in [
+            ("exact", json!([topic]), true),
+            ("latest", json!([topic]), false),
+            ("exact", json!(null), false),
+            ("exact", json!([topic, topic]), false),
+            ("exact", json!([{"topic": "a"}]), false),
+            ("exact", json!([{"topic": "a", "offsets": []}]), false),
+            ("exact", json!([{"topic": "a", "offsets": [at, at]}]), false),
+            (
+                "exact",
+                json!([{"topic": "a", "offsets": [at], "partitions": [0]}]),
+                false,
+            ),
+            (
+                "exact",
+                json!([{"topic": "a", "offsets": [{"partition": 0, "offset": -1}]}]),
+                false,
+            ),
+        ] {
+            let reset = serde_json::from_value(json!({"to": to, "topics": topics})).unwrap();
+            assert_eq!(check(&reset).is_ok(), is_sound, "{to} {topics}");
         }
     }
 

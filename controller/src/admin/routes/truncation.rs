@@ -1,10 +1,15 @@
 //! `POST /topics/{t}/truncate`: deletes a topic's oldest records, under the rules of Kafka's
 //! DeleteRecords.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
-use kuorum_admin_api::{PartitionTruncated, TopicTruncated, TruncateTopic, moment};
+use futures_util::{StreamExt, stream};
+use kuorum_admin_api::{
+    PartitionOffset, PartitionTruncated, TopicTruncated, TruncateTopic, moment,
+};
 use kuorum_metadata::image::is_internal_topic;
-use kuorum_metadata::rpc::inspection::TruncateRequest;
+use kuorum_metadata::rpc::inspection::{TruncateRequest, Truncated};
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Offset, Timestamp};
@@ -17,6 +22,8 @@ use crate::admin::http::problem::{ApiError, ProblemCode};
 
 /// The name by which `KUORUM_LOG` selects this module.
 const LOGGER: &str = "kuorum_controller::admin::truncation";
+/// How many requests with different offsets are sent to the leaders at once.
+const CONCURRENT_REQUESTS: usize = 128;
 
 /// Deletes the records before an offset or a time, or all records. Unless it is a dry run, the topic's
 /// name must be repeated in `confirm`. If only some partitions fail, their items have an `error`.
@@ -31,10 +38,17 @@ pub(crate) async fn truncate(
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let request = check(&image, topic, &body)?;
     let cluster_id = &admin.quorum.identity().cluster_id;
-    let results = admin
-        .broker_client
-        .truncate(&image, cluster_id, &request)
+    let requests = match &body.before_offsets {
+        Some(offsets) => by_offset(&request, offsets),
+        None => vec![request],
+    };
+    let (client, image) = (&admin.broker_client, &image);
+    let mut results: Vec<Truncated> = stream::iter(requests)
+        .map(|request| async move { client.truncate(image, cluster_id, &request).await })
+        .buffer_unordered(CONCURRENT_REQUESTS)
+        .concat()
         .await;
+    results.sort_by_key(|result| result.partition);
     if results.iter().all(|result| result.starts.is_err()) {
         // If any partition timed out, report the timeout. That partition may have been truncated,
         // and any other error would wrongly tell the caller that nothing was deleted.
@@ -53,6 +67,7 @@ pub(crate) async fn truncate(
             topic = name,
             body.partition,
             body.before_offset,
+            before_offsets = ?body.before_offsets,
             "a topic was truncated on request"
         );
     }
@@ -69,6 +84,23 @@ pub(crate) async fn truncate(
     }))
 }
 
+/// Returns one request for each offset. An older broker would ignore a list of offsets in a single
+/// request, and delete all records.
+fn by_offset(request: &TruncateRequest, offsets: &[PartitionOffset]) -> Vec<TruncateRequest> {
+    let mut groups: BTreeMap<i64, Vec<i32>> = BTreeMap::new();
+    for it in offsets {
+        groups.entry(it.offset).or_default().push(it.partition);
+    }
+    let requests = groups
+        .into_iter()
+        .map(|(offset, partitions)| TruncateRequest {
+            partitions,
+            before_offset: Some(Offset(offset)),
+            ..*request
+        });
+    requests.collect()
+}
+
 fn check(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -77,6 +109,19 @@ fn check(
     let partitions =
         chosen_partitions(topic, body.partition).map_err(|error| error.in_field("/partition"))?;
     let (offset, time) = (body.before_offset, body.before_timestamp);
+    if let Some(offsets) = &body.before_offsets {
+        let is_mixed = body.partition.is_some() || offset.or(time).is_some();
+        let mixed = "before_offsets excludes partition, before_offset and before_timestamp";
+        if let Some(detail) = PartitionOffset::problem(offsets).or(is_mixed.then_some(mixed)) {
+            return Err(
+                ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/before_offsets")
+            );
+        }
+        for it in offsets {
+            chosen_partitions(topic, Some(it.partition))
+                .map_err(|error| error.in_field("/before_offsets"))?;
+        }
+    }
     let rules = [
         (
             offset.is_some() && partitions.len() > 1,

@@ -1,7 +1,7 @@
 //! `kuorum groups reset`: changes a group's committed offsets, or a share group's start offsets.
 //!
 //! Invariant: all offsets are computed first, and committed only with `--execute`. An out-of-range
-//! offset is clamped to the log, with a remark.
+//! offset is clamped to the log, with a remark, except that `--to-offsets` refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -21,8 +21,8 @@ use crate::{Bootstrap, time};
 // for a struct cannot be used, because it includes every argument, even `--execute`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("to").required(true).args(
-    ["to_earliest", "to_latest", "to_offset", "to_time", "shift_by"])))]
-#[command(group(ArgGroup::new("what").required(true).args(["topic", "all_topics"])))]
+    ["to_earliest", "to_latest", "to_offset", "to_offsets", "to_time", "shift_by"])))]
+#[command(group(ArgGroup::new("what").required(true).args(["topic", "all_topics", "to_offsets"])))]
 pub(crate) struct Reset {
     /// The group's name
     group: String,
@@ -43,6 +43,10 @@ pub(crate) struct Reset {
     /// Reset to this offset, which must be 0 or greater
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = offset)]
     to_offset: Option<i64>,
+    /// Reset to exactly these offsets, as a dry run prints them: payments:0=200,1=180; may be
+    /// repeated
+    #[arg(long, value_name = "TOPIC:PARTITION=OFFSET,...", value_parser = topic_offsets)]
+    to_offsets: Vec<TopicOffsets>,
     /// Reset to the first record at or after this time: seconds or milliseconds since 1970,
     /// 2026-01-31T12:00:00Z, or 10m for ten minutes ago
     #[arg(
@@ -102,6 +106,42 @@ fn offset(text: &str) -> Result<i64, String> {
     })
 }
 
+/// Partitions of one topic, with their new offsets. Never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct TopicOffsets(Vec<(TopicPartition, i64)>);
+
+/// Reads `payments:0=200,1=180`.
+fn topic_offsets(text: &str) -> Result<TopicOffsets, String> {
+    let wrong = || "give a topic with partitions and offsets: payments:0=200,1=180".to_owned();
+    let (topic, pairs) = text
+        .split_once(':')
+        .filter(|(topic, _)| !topic.is_empty())
+        .ok_or_else(wrong)?;
+    let mut offsets = Vec::new();
+    for pair in pairs.split(',') {
+        let (partition, value) = pair.split_once('=').ok_or_else(wrong)?;
+        let partition: u16 = partition.parse().map_err(|_| wrong())?;
+        offsets.push((
+            TopicPartition::new(topic, i32::from(partition)),
+            offset(value)?,
+        ));
+    }
+    Ok(TopicOffsets(offsets))
+}
+
+/// Returns the options that reset a group to exactly these offsets.
+fn exact_options(offsets: &BTreeMap<TopicPartition, i64>) -> String {
+    let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (at, offset) in offsets {
+        let pair = format!("{}={offset}", at.partition);
+        topics.entry(at.topic.as_ref()).or_default().push(pair);
+    }
+    let options = topics
+        .iter()
+        .map(|(topic, pairs)| format!("--to-offsets={topic}:{}", pairs.join(",")));
+    Vec::from_iter(options).join(" ")
+}
+
 /// The planned reset of one partition.
 #[derive(Debug, Serialize)]
 pub(crate) struct Step {
@@ -143,6 +183,7 @@ impl Reset {
     ) -> Result<(), Failure> {
         // Report an invalid time before sending any request.
         let at = self.to_time.as_deref().map(moment).transpose()?;
+        let exact = self.exact_offsets()?;
         let mut found = brokers.describe(&self.group).await?;
         let mut is_share = self.share;
         if found.is_some() && is_share {
@@ -202,7 +243,12 @@ impl Reset {
                 committed: committed.get(at).copied(),
                 at_time: at_time.get(at).copied().filter(|offset| *offset >= 0),
             };
-            let (offset, remark) = to.plan(value, known);
+            let (offset, remark) = to.plan(exact.get(at).copied().unwrap_or(value), known);
+            if let (ResetTo::Exact, Some(remark)) = (to, &remark) {
+                return Err(Failure::refused(format!(
+                    "nothing was changed: in {at}, {remark}"
+                )));
+            }
             if let Some(offset) = offset {
                 new.insert(at.clone(), offset);
             }
@@ -243,11 +289,26 @@ impl Reset {
         }
         match refused.len() {
             0 if self.execute => note(&format!("group {} resumes at these offsets", self.group)),
+            0 if kinds == Kinds::All && exact.is_empty() => note(&format!(
+                "dry run: adding --execute computes the offsets again. To apply exactly these, replace the \
+                 topics and the target with:\n  {} --execute",
+                exact_options(&new)
+            )),
             0 => note("dry run: add --execute to apply the reset"),
             count if count == new.len() => return Err(Failure::refused("nothing was changed")),
             _ => return Err(Failure::partial("not all offsets were changed")),
         }
         Ok(())
+    }
+
+    fn exact_offsets(&self) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+        let mut offsets = BTreeMap::new();
+        for (at, offset) in self.to_offsets.iter().flat_map(|it| &it.0) {
+            if offsets.insert(at.clone(), *offset).is_some() {
+                return Err(Failure::refused(format!("--to-offsets names {at} twice")));
+            }
+        }
+        Ok(offsets)
     }
 
     /// Returns the kind of reset, with its offset or shift if it has one.
@@ -257,11 +318,12 @@ impl Reset {
             (None, Some(records)) => (ResetTo::Shift, records),
             (None, None) if self.to_earliest => (ResetTo::Earliest, 0),
             (None, None) if self.to_latest => (ResetTo::Latest, 0),
+            (None, None) if !self.to_offsets.is_empty() => (ResetTo::Exact, 0),
             (None, None) => (ResetTo::Timestamp, 0),
         }
     }
 
-    /// Returns the partitions selected by `--topic` or `--all-topics`.
+    /// Returns the partitions selected by `--topic`, `--all-topics` or `--to-offsets`.
     async fn partitions(
         &self,
         brokers: &Brokers,
@@ -279,11 +341,20 @@ impl Reset {
                 false => Ok(there),
             };
         }
+        let mut selections = self.topic.clone();
+        selections.extend(
+            self.to_offsets
+                .iter()
+                .map(|TopicOffsets(offsets)| TopicSelection {
+                    topic: offsets[0].0.topic.to_string(),
+                    partitions: offsets.iter().map(|(at, _)| at.partition).collect(),
+                }),
+        );
         let mut partitions = BTreeSet::new();
         for TopicSelection {
             topic,
             partitions: chosen,
-        } in &self.topic
+        } in &selections
         {
             let count = brokers.partitions(topic).await?;
             if let Some(partition) = chosen.iter().find(|partition| **partition >= count) {
@@ -325,6 +396,17 @@ fn show(report: &Report, output: Output) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exact_offsets_are_read_as_they_are_printed() {
+        for text in ["payments:0=200", "a.b-1:0=0,2=7"] {
+            let offsets = BTreeMap::from_iter(topic_offsets(text).unwrap().0);
+            assert_eq!(exact_options(&offsets), format!("--to-offsets={text}"));
+        }
+        for text in ["a", "a:", ":0=1", "a:0", "a:0=-1", "a:-1=0", "a:0=1,"] {
+            assert!(topic_offsets(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn partitions_follow_the_topic_name() {

@@ -141,7 +141,12 @@ pub(crate) fn truncation(call: &Exchange<'_>, lines: &mut Lines<'_>) {
             lines,
             "TOPIC",
             "topic",
-            &["partition", "before_offset", "before_timestamp"],
+            &[
+                "partition",
+                "before_offset",
+                "before_offsets",
+                "before_timestamp",
+            ],
         );
     }
     for item in items {
