@@ -13,6 +13,7 @@ test('a killed leader appears with its lane, its pause and its steps', async t =
   const cluster = await Cluster.start()
   t.after(() => cluster.stop())
   await cluster.api('POST', '/topics', { name: 'payments', partitions: 3 })
+  await cluster.api('POST', '/topics', { name: 'single', partitions: 3, replication_factor: 1 })
   await cluster.load('payments', 200)
   const { leader } = await cluster.api('GET', '/topics/payments/partitions/0')
 
@@ -38,6 +39,12 @@ test('a killed leader appears with its lane, its pause and its steps', async t =
   const picture = await exported(page, 'timeline')
   for (const text of [MARKUP, `broker ${leader}: down`, 'writes paused']) assert.ok(picture.includes(text), text)
   await assertAccessible(page)
+
+  // A partition without a leader is in sync nowhere.
+  const { counts, topics } = await cluster.api('GET', '/partitions?topic=single&state=offline')
+  assert.deepEqual([counts.offline, counts.under_replicated, topics[0].isr], [1, 1, [[]]])
+  assert.equal((await cluster.api('GET', '/topics/single')).under_replicated, 1)
+  assert.equal((await cluster.api('GET', `/brokers/${leader}`)).in_sync, 0)
   assert.deepEqual(page.faults, [])
 })
 

@@ -28,7 +28,7 @@ pub enum PartitionState {
     /// The partition has a leader, and exactly the minimum number of in-sync replicas for
     /// `acks=all`.
     AtMinIsr,
-    /// A replica is out of sync.
+    /// A replica is out of sync, or the partition has no leader.
     UnderReplicated,
     /// The partition is not led by its preferred leader, which is its first replica.
     NotPreferred,
@@ -80,6 +80,7 @@ pub struct MatrixTopic {
     pub leader_epochs: Vec<i32>,
     /// The replicas of each partition, with the preferred leader first.
     pub replicas: Vec<Vec<i32>>,
+    /// The in-sync replicas of each partition; empty if it has no leader.
     pub isr: Vec<Vec<i32>>,
     /// The indexes of the partitions that are being reassigned.
     pub reassigning: Vec<i32>,

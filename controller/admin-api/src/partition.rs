@@ -41,7 +41,7 @@ pub struct Partition {
     /// Replicas that a running reassignment removes when it completes.
     #[serde(default)]
     pub removing_replicas: Vec<i32>,
-    /// In-sync replicas.
+    /// In-sync replicas. If the partition has no leader: those that were in sync last.
     pub isr: Vec<i32>,
     /// Out-of-sync replicas: assigned, but not in `isr`.
     pub osr: Vec<i32>,

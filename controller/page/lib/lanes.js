@@ -141,8 +141,11 @@ function partitionLane({ name, partition, events, now, index }, life) {
   const firstLeader = before
     ? { node: before.previous_leader, epoch: before.previous_leader_epoch, cause: '' }
     : current && { node: current.leaders[index], epoch: current.leader_epochs[index], cause: '' }
+  // The matrix has no ISR for a partition without a leader. Its only member was the last leader.
+  const lastLeader = before ? [before.previous_leader ?? before.leader] : []
   /** @type {number[] | undefined} */
-  const firstIsr = isrChanges[0]?.details.previous_isr ?? current?.isr[index]
+  const firstIsr =
+    isrChanges[0]?.details.previous_isr ?? (current?.leaders[index] === null ? lastLeader : current?.isr[index])
   const replicas = current?.replicas[index].length ?? firstIsr?.length ?? 1
   const leaders = periods(
     life,

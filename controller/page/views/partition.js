@@ -115,7 +115,7 @@ export default function partition(topic, index) {
       ),
       tiles([
         ['Leader epoch', data.leader_epoch],
-        ['In sync', data.isr.length, `of ${data.replicas.length}`],
+        ['In sync', data.leader === null ? 0 : data.isr.length, `of ${data.replicas.length}`],
         ['Start offset', number(data.log_start_offset)],
         ['Last stable offset', number(data.last_stable_offset)],
         ['High watermark', number(data.high_watermark)],

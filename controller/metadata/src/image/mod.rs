@@ -547,6 +547,15 @@ impl PartitionImage {
         }
     }
 
+    /// Returns the replicas that are in sync with a leader. Without a leader there are none,
+    /// although `isr` keeps its last member for the next election.
+    pub fn in_sync(&self) -> &[BrokerId] {
+        match self.leader {
+            Some(_) => &self.isr,
+            None => &[],
+        }
+    }
+
     /// Whether a reassignment is in progress (KIP-455).
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()

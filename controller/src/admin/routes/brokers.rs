@@ -127,7 +127,7 @@ fn loads(image: &MetadataImage) -> BTreeMap<BrokerId, Load> {
         for replica in &partition.replicas {
             let load = loads.entry(*replica).or_default();
             load.replicas += 1;
-            load.in_sync += usize::from(partition.isr.contains(replica));
+            load.in_sync += usize::from(partition.in_sync().contains(replica));
             load.leaders += usize::from(partition.leader == Some(*replica));
         }
     }

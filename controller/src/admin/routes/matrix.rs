@@ -61,7 +61,7 @@ pub(crate) async fn list(
                 row.leaders.push(partition.leader.map(|leader| leader.0));
                 row.leader_epochs.push(partition.leader_epoch.0);
                 row.replicas.push(ids(&partition.replicas));
-                row.isr.push(ids(&partition.isr));
+                row.isr.push(ids(partition.in_sync()));
                 row.reassigning
                     .extend(partition.is_reassigning().then_some(index));
             }
@@ -77,7 +77,7 @@ pub(crate) async fn list(
 }
 
 fn is_in(state: PartitionState, partition: &PartitionImage, min_insync_replicas: usize) -> bool {
-    let (has_leader, in_sync) = (partition.leader.is_some(), partition.isr.len());
+    let (has_leader, in_sync) = (partition.leader.is_some(), partition.in_sync().len());
     let needed = min_insync_replicas.min(partition.replication_factor());
     match state {
         PartitionState::Offline => !has_leader,

@@ -137,7 +137,7 @@ fn replica_view(
         ReplicaState::Leader
     } else if image.broker(broker).is_none_or(|broker| broker.fenced) {
         ReplicaState::Offline
-    } else if partition.isr.contains(&broker) {
+    } else if partition.in_sync().contains(&broker) {
         ReplicaState::InSync
     } else {
         ReplicaState::OutOfSync

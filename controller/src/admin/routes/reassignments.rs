@@ -313,7 +313,7 @@ fn view(
         let log_end_offset = seen.and_then(|seen| seen.leo);
         ReassignmentProgress {
             broker: broker.0,
-            in_sync: partition.isr.contains(broker),
+            in_sync: partition.in_sync().contains(broker),
             log_end_offset,
             lag: end
                 .zip(log_end_offset)

@@ -318,9 +318,11 @@ fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
             .filter(|mirrored| !mirrored.is_open())
             .map(|mirrored| mirrored.mirror.clone()),
         leaderless: count(&|partition| partition.leader.is_none()),
-        under_replicated: count(&|partition| partition.isr.len() < partition.replication_factor()),
+        under_replicated: count(&|partition| {
+            partition.in_sync().len() < partition.replication_factor()
+        }),
         under_min_isr: count(&|partition| {
-            partition.isr.len() < min_isr.min(partition.replication_factor())
+            partition.in_sync().len() < min_isr.min(partition.replication_factor())
         }),
         reassigning: count(&|partition| partition.is_reassigning()),
     }

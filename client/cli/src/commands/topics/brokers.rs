@@ -35,7 +35,7 @@ impl Summary {
             internal: topic.is_internal,
             leaderless: all.clone().filter(|it| it.leader_id < 0).count(),
             under_replicated: all
-                .filter(|it| it.isr_nodes.len() < it.replica_nodes.len())
+                .filter(|it| it.leader_id < 0 || it.isr_nodes.len() < it.replica_nodes.len())
                 .count(),
         }
     }
