@@ -74,7 +74,7 @@ pub use group::{
     ResetTopic,
 };
 pub use incident::{
-    Failover, FailoverPartition, IncidentQuery, ReplicaTruncation, UncleanElection,
+    Failover, FailoverPartition, IncidentQuery, ReplicaTruncation, UncleanElection, WritePause,
 };
 pub use index::Index;
 pub use matrix::{MatrixQuery, MatrixTopic, PartitionCounts, PartitionMatrix, PartitionState};
@@ -102,7 +102,8 @@ pub use reassignment::{
     ReassignmentReport, ReassignmentRequest,
 };
 pub use record::{
-    RecordData, RecordHeader, RecordQuery, RecordTransaction, TopicRecord, TopicRecords,
+    DecodedData, RecordData, RecordHeader, RecordQuery, RecordTransaction, SchemaFormat,
+    TopicRecord, TopicRecords,
 };
 pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
@@ -127,7 +128,7 @@ pub use transaction::{
     HangingTransaction, HangingTransactions, PartitionProducer, Transaction, TransactionDetail,
     TransactionPage, TransactionQuery, TransactionTopic,
 };
-pub use truncation::{PartitionTruncated, TopicTruncated, TruncateTopic};
+pub use truncation::{PartitionOffset, PartitionTruncated, TopicTruncated, TruncateTopic};
 pub use user::{
     ImportUsers, ImportedCredential, Password, SetPassword, User, UserCredential, UserImport,
 };

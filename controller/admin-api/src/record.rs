@@ -15,7 +15,7 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 500)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the previous page.
+    /// The `next_page_token` of the previous page, or a `tail_token`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
     /// Only records of this partition. Required if the topic has more than 256 partitions.
@@ -30,12 +30,27 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub timestamp: Option<i64>,
-    /// Only records with exactly this key.
+    /// Only records with exactly this key, as it is stored or decoded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Like `key`, but with the key hex-encoded.
+    /// Only records whose key is exactly these hex-encoded bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
+    /// Only records with this text in the key or value, as stored or decoded, or in a header's name
+    /// or value. ASCII case is ignored. At most 1,024 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search: Option<String>,
+    /// Like `search`, but for exactly these hex-encoded bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_hex: Option<String>,
+    /// Only records with this timestamp or a later one, in the units of `timestamp`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 0)]
+    pub from_timestamp: Option<i64>,
+    /// Only records with this timestamp or an earlier one, in the units of `timestamp`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 0)]
+    pub to_timestamp: Option<i64>,
     /// The sort order. Defaults to oldest first if `offset` or `timestamp` is given, and to newest
     /// first otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,8 +68,33 @@ pub struct TopicRecords {
     pub scanned_records: u64,
     /// How many batches were skipped, because they are damaged or expand to more than 64 MiB.
     pub skipped_batches: u64,
-    /// Partitions that were not read, because they have no leader or it did not respond.
+    /// Partitions that were not read, because they have no leader, it did not respond, or its
+    /// version lacks a filter. The next page, if there is one, tries them again.
     pub missing_partitions: Vec<i32>,
+    /// How many bytes the brokers examined for this page, after decompression.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub scanned_bytes: u64,
+    /// How many offsets are left to scan after this page, in the partitions that were read.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub remaining_offsets: u64,
+    /// How many offsets this page passed over, because they are only in the archive and it could
+    /// not be read.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub omitted_archived_offsets: u64,
+    /// How many records this page searched only as raw bytes, because they could not be decoded.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub undecoded_records: u64,
+    /// Why one of the `undecoded_records` could not be decoded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undecoded_reason: Option<String>,
+    /// Pass this as `page_token`, with the same filters and `order=asc`, to get the records that
+    /// have arrived since. It is on a first newest-first page, and on each page read with one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail_token: Option<String>,
 }
 
 /// A record below the high watermark.
@@ -71,7 +111,7 @@ pub struct TopicRecord {
     pub transaction: Option<RecordTransaction>,
     pub key: Option<RecordData>,
     pub value: Option<RecordData>,
-    /// The first 20 headers.
+    /// The first 20 headers in a list, and all of them in a single record.
     pub headers: Vec<RecordHeader>,
     pub header_count: usize,
 }
@@ -88,7 +128,7 @@ pub enum RecordTransaction {
 
 /// The first bytes of a key or value. They are in `text` if they are printable UTF-8, and in `hex`
 /// otherwise.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordData {
     /// The full size in bytes.
     pub size: usize,
@@ -98,15 +138,53 @@ pub struct RecordData {
     /// The data, hex-encoded: up to 512 bytes of a key or value, or 256 bytes of a header value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hex: Option<String>,
-    /// True if only the first part of the data is shown. Omitted otherwise.
+    /// True if `text` or `hex` is only the first part of the data. Omitted otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+    /// All bytes of the data. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base64: Option<String>,
+    /// The data, decoded with its schema from the registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<DecodedData>,
+    /// Why data that seems to name a schema was not decoded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decode_error: Option<String>,
+}
+
+/// A key or value that was decoded with its schema.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DecodedData {
+    pub format: SchemaFormat,
+    /// Omitted if the record names its schema by GUID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_id: Option<i32>,
+    /// The name of the schema's type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Compact JSON text. In lists, up to 4,096 bytes of it.
+    pub json: String,
+    /// True if `json` is only the first part of the text. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
 
+/// The language of a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SchemaFormat {
+    Avro,
+    Protobuf,
+    JsonSchema,
+}
+
 /// A header of a record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordHeader {
-    /// Up to 256 bytes of the name.
+    /// The name. In lists, up to 256 bytes of it.
     pub name: String,
+    /// The bytes of a name that is not UTF-8. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_base64: Option<String>,
     pub value: Option<RecordData>,
 }

@@ -4,6 +4,7 @@
 //! The compatibility rules of [`super::internal`] apply.
 
 use std::net::IpAddr;
+use std::ops::Range;
 
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,9 @@ use super::RpcError;
 /// POST [`RecordScan`] → an array of [`ScannedPartition`], without the partitions that the broker
 /// could not read.
 pub const PATH_SCAN: &str = "/internal/v1/records/scan";
+/// POST [`ReadRecord`] → a [`super::Reply`] with the whole record. The error is `OffsetOutOfRange`
+/// if there is no such record.
+pub const PATH_RECORD: &str = "/internal/v1/records/whole";
 /// POST [`TruncateRequest`] → an array of [`Truncated`].
 pub const PATH_TRUNCATE: &str = "/internal/v1/records/truncate";
 /// POST an array of [`RetentionLimits`] → [`RetentionCount`]. Nothing is deleted.
@@ -39,6 +43,38 @@ pub struct RecordScan {
     pub key: Option<Vec<u8>>,
     /// The maximum number of records for each partition.
     pub limit: usize,
+    /// Whether `key` is also compared with decoded keys.
+    #[serde(default)]
+    pub key_is_text: bool,
+    /// Older brokers ignore this. Their answers have no [`ScannedPartition::bounds`].
+    #[serde(default)]
+    pub filter: RecordFilter,
+}
+
+/// Conditions on a record's contents and time. The times are inclusive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordFilter {
+    /// Bytes that the key, the value or a header must contain.
+    pub search: Option<Vec<u8>>,
+    pub ignores_case: bool,
+    pub from_timestamp: Option<Timestamp>,
+    pub to_timestamp: Option<Timestamp>,
+}
+
+impl RecordFilter {
+    /// Whether there is any condition.
+    pub fn is_set(&self) -> bool {
+        self.search.is_some() || self.from_timestamp.is_some() || self.to_timestamp.is_some()
+    }
+}
+
+/// A request for one whole record of a partition that the broker leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadRecord {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
 }
 
 /// The records that a scan found in one partition, in the order of the scan.
@@ -51,6 +87,17 @@ pub struct ScannedPartition<T> {
     pub next: Option<Offset>,
     pub scanned_records: u64,
     pub skipped_batches: u64,
+    /// The positions at which a backward and a forward scan end. `None` from an older broker.
+    #[serde(default)]
+    pub bounds: Option<Range<Offset>>,
+    #[serde(default)]
+    pub scanned_bytes: u64,
+    #[serde(default)]
+    pub omitted_archived_offsets: u64,
+    #[serde(default)]
+    pub undecoded_records: u64,
+    #[serde(default)]
+    pub undecoded_reason: Option<String>,
 }
 
 /// A request to delete the oldest records of partitions that the broker leads. If it gives neither
