@@ -21,7 +21,7 @@ kuorum-archive: kuorum-protocol kuorum-security kuorum-metadata kuorum-transport
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
 kuorum-controller: kuorum-coordinator kuorum-archive kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
-kuorum-broker: kuorum-archive kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
+kuorum-broker: kuorum-schema kuorum-archive kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-server: kuorum-archive kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
 kuorum-checks: kuorum-protocol kuorum-metadata kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator

@@ -4,10 +4,15 @@
 //! deletes records must carry this cluster's id. The controller has checked the caller's ACLs.
 
 mod batches;
+mod examiner;
+mod matcher;
 mod retention;
 mod scan;
+mod schemas;
+mod stored;
 mod truncate;
 mod view;
+mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,16 +25,18 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use kuorum_metadata::rpc::activity::{ActivityCursor, BROKER_INTERVAL_MS, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
-    PATH_CLIENTS, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan,
-    RetentionLimits, TruncateRequest,
+    PATH_CLIENTS, PATH_RECORD, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, ReadRecord,
+    RecordScan, RetentionLimits, TruncateRequest,
 };
 use kuorum_metadata::rpc::mirror_sync::{PATH_READ_BATCHES, ReadBatches};
+use kuorum_schema::RegistryOptions;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::common::{
-    HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster,
+    HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
 };
+use scan::Scanner;
 
 /// How long a request for this broker's recent traffic and leader changes waits for new entries.
 const ACTIVITY_WAIT: Duration = Duration::from_secs(1);
@@ -37,16 +44,21 @@ const ACTIVITY_WAIT: Duration = Duration::from_secs(1);
 const SCANS: usize = 2;
 
 /// Returns the routes. Requests that wait end when `shutdown` is cancelled.
-pub fn routes(shutdown: CancellationToken) -> Router<Weak<HttpServices>> {
+pub fn routes(
+    registry: Option<&RegistryOptions>,
+    shutdown: CancellationToken,
+) -> Router<Weak<HttpServices>> {
     Router::new()
         .route(PATH_ACTIVITY, get(activity))
         .route(PATH_SCAN, post(scan_records))
+        .route(PATH_RECORD, post(whole_record))
         .route(PATH_READ_BATCHES, post(read_batches))
         .route(PATH_TRUNCATE, post(truncate_records))
         .route(PATH_RETENTION, post(preview_retention))
         .route(PATH_SETTINGS, get(settings))
         .route(PATH_CLIENTS, get(clients))
         .layer(Extension(shutdown))
+        .layer(Extension(Arc::new(Scanner::new(registry))))
         .layer(Extension(Arc::new(Semaphore::new(SCANS))))
 }
 
@@ -92,6 +104,7 @@ async fn activity(
 async fn scan_records(
     State(services): WeakServices,
     Extension(permits): Extension<Arc<Semaphore>>,
+    Extension(scanner): Extension<Arc<Scanner>>,
     headers: HeaderMap,
     Json(request): Json<RecordScan>,
 ) -> Response {
@@ -101,7 +114,25 @@ async fn scan_records(
     if !has_cluster_id(&services, &headers) {
         return wrong_cluster();
     }
-    Json(scan::partitions(&services, &request).await).into_response()
+    Json(scanner.partitions(&services, &request).await).into_response()
+}
+
+async fn whole_record(
+    State(services): WeakServices,
+    Extension(permits): Extension<Arc<Semaphore>>,
+    Extension(scanner): Extension<Arc<Scanner>>,
+    headers: HeaderMap,
+    Json(request): Json<ReadRecord>,
+) -> Response {
+    let (Ok(_permit), Some(services)) = (permits.acquire().await, services.upgrade()) else {
+        return shutting_down();
+    };
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
+    }
+    let record = scanner.whole(&services, request).await;
+    let response = scanner.worker.run(move || reply(record)).await;
+    response.unwrap_or_else(|| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
 async fn read_batches(

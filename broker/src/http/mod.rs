@@ -110,6 +110,7 @@ fn router(
         services.plaintext_nodes.clone(),
     );
     let nodes_only = from_fn_with_state(state, guard::nodes_only);
+    let registry = services.config.schema_registry.as_ref();
     let internal = Router::new()
         .route(PATH_PARTITIONS, get(partitions))
         .route(PATH_EPOCHS, get(epochs))
@@ -126,7 +127,7 @@ fn router(
         .merge(scrub::routes())
         .merge(usage::routes())
         .merge(archive_points::routes(attempts, shutdown.clone()))
-        .merge(inspection::routes(shutdown))
+        .merge(inspection::routes(registry, shutdown))
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
         .route_layer(map_request(services.reachable.recorder()))

@@ -1,127 +1,144 @@
-//! Converts records to the admin API's JSON.
+//! Converts records to the admin API's types.
 //!
-//! Invariant: a converted record has a bounded size, however large the record is.
+//! Invariant: a record's preview has a bounded size, however large the record is.
 
 use std::fmt::Write;
 
-use kuorum_protocol::record::{BatchView, Record};
-use kuorum_protocol::{Offset, PartitionIndex};
-use serde::Serialize;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kuorum_admin_api::{DecodedData, RecordData, RecordHeader, SchemaFormat, TopicRecord};
+use kuorum_schema::Format;
+
+use super::schemas::{Decoded, Decoder, MissingSchema};
+use super::stored::StoredRecord;
 
 const MAX_TEXT_BYTES: usize = 4_096;
 const MAX_BINARY_BYTES: usize = 512;
 const MAX_HEADERS: usize = 20;
+/// A header of two bytes takes a hundred times as much memory here.
+const MAX_WHOLE_HEADERS: usize = 100_000;
 const MAX_HEADER_BYTES: usize = 256;
+/// The limit on a schema's name and on an error, which come from outside.
+const MAX_LABEL_BYTES: usize = 512;
 /// The approximate size of a record's JSON without its data.
 const OVERHEAD_BYTES: usize = 200;
 
-#[derive(Debug, Serialize)]
-pub(super) struct RecordView {
-    partition: PartitionIndex,
-    pub offset: Offset,
-    timestamp: i64,
-    leader_epoch: i32,
-    producer_id: Option<i64>,
-    pub transaction: Option<Transaction>,
-    key: Option<Data>,
-    value: Option<Data>,
-    headers: Vec<Header>,
-    header_count: usize,
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Preview,
+    Whole,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Transaction {
-    Open,
-    Committed,
-    Aborted,
+/// Converts a record. The caller fills in what the batch and the partition determine.
+pub(super) fn record(
+    record: &StoredRecord<'_>,
+    detail: Detail,
+    decoder: &mut Decoder,
+) -> Result<TopicRecord, MissingSchema> {
+    let headers = record.headers().take(match detail {
+        Detail::Preview => MAX_HEADERS,
+        Detail::Whole => MAX_WHOLE_HEADERS,
+    });
+    Ok(TopicRecord {
+        offset: record.offset.0,
+        timestamp: record.timestamp.0,
+        key: key_or_value(record.key, &decoder.decode(record, true)?, detail),
+        value: key_or_value(record.value, &decoder.decode(record, false)?, detail),
+        headers: headers
+            .map(|(name, value)| header(name, value, detail))
+            .collect(),
+        header_count: record.header_count,
+        ..TopicRecord::default()
+    })
 }
 
-#[derive(Debug, Serialize)]
-struct Header {
-    name: String,
-    value: Option<Data>,
+/// Returns the approximate size of a preview's JSON.
+pub(super) fn size(record: &TopicRecord) -> usize {
+    let size = |data: &RecordData| {
+        let json = data.decoded.as_ref().map_or(0, |it| it.json.len());
+        let texts = [&data.text, &data.hex, &data.decode_error];
+        json + texts.into_iter().flatten().map(String::len).sum::<usize>()
+    };
+    let headers = record
+        .headers
+        .iter()
+        .map(|it| OVERHEAD_BYTES / 2 + it.name.len() + it.value.as_ref().map_or(0, size));
+    let data = record.key.iter().chain(&record.value).map(size);
+    OVERHEAD_BYTES + data.chain(headers).sum::<usize>()
 }
 
-#[derive(Debug, Serialize)]
-struct Data {
-    size: usize,
-    text: Option<String>,
-    hex: Option<String>,
-    truncated: bool,
+fn header(name: &[u8], value: Option<&[u8]>, detail: Detail) -> RecordHeader {
+    let is_lossy = detail == Detail::Whole && str::from_utf8(name).is_err();
+    RecordHeader {
+        name: match detail {
+            Detail::Preview => printable(name, MAX_HEADER_BYTES)
+                .unwrap_or("\u{fffd}")
+                .to_owned(),
+            Detail::Whole => String::from_utf8_lossy(name).into_owned(),
+        },
+        name_base64: is_lossy.then(|| STANDARD.encode(name)),
+        value: value.map(|value| raw(value, MAX_HEADER_BYTES, detail)),
+    }
 }
 
-impl RecordView {
-    pub(super) fn new(
-        partition: PartitionIndex,
-        batch: &BatchView<'_>,
-        record: &Record,
-        transaction: Option<Transaction>,
-    ) -> Self {
-        let headers = record
-            .headers
-            .iter()
-            .take(MAX_HEADERS)
-            .map(|(name, value)| Header {
-                name: printable(name.as_bytes(), MAX_HEADER_BYTES)
-                    .unwrap_or("\u{fffd}")
-                    .to_owned(),
-                value: value
-                    .as_deref()
-                    .map(|value| Data::new(value, MAX_HEADER_BYTES)),
+fn key_or_value(bytes: Option<&[u8]>, decoded: &Decoded<'_>, detail: Detail) -> Option<RecordData> {
+    let mut data = raw(bytes?, MAX_TEXT_BYTES, detail);
+    match *decoded {
+        Decoded::Plain => {}
+        Decoded::Failed(reason) => data.decode_error = Some(prefix(reason, MAX_LABEL_BYTES)),
+        Decoded::Json {
+            json,
+            id,
+            schema,
+            payload,
+        } => {
+            let json = String::from_utf8_lossy(json);
+            let max_bytes = match detail {
+                Detail::Preview => MAX_TEXT_BYTES,
+                Detail::Whole => json.len(),
+            };
+            data.decoded = Some(DecodedData {
+                format: match schema.format() {
+                    Format::Avro => SchemaFormat::Avro,
+                    Format::Protobuf => SchemaFormat::Protobuf,
+                    Format::JsonSchema => SchemaFormat::JsonSchema,
+                },
+                schema_id: id.id(),
+                name: schema.name(payload).map(|it| prefix(&it, MAX_LABEL_BYTES)),
+                json: prefix(&json, max_bytes),
+                truncated: json.len() > max_bytes,
             });
-        Self {
-            partition,
-            offset: record.offset,
-            timestamp: record.timestamp.0,
-            leader_epoch: batch.leader_epoch().0,
-            producer_id: Some(batch.producer_id().0).filter(|id| *id >= 0),
-            transaction,
-            key: record
-                .key
-                .as_deref()
-                .map(|key| Data::new(key, MAX_TEXT_BYTES)),
-            value: record
-                .value
-                .as_deref()
-                .map(|value| Data::new(value, MAX_TEXT_BYTES)),
-            headers: headers.collect(),
-            header_count: record.headers.len(),
         }
     }
+    Some(data)
+}
 
-    /// Returns the approximate size of the JSON.
-    pub(super) fn size(&self) -> usize {
-        let size = |data: &Option<Data>| {
-            let shown = data
-                .as_ref()
-                .and_then(|data| data.text.as_ref().or(data.hex.as_ref()));
-            shown.map_or(0, String::len)
-        };
-        let headers = self
-            .headers
-            .iter()
-            .map(|it| OVERHEAD_BYTES / 2 + it.name.len() + size(&it.value));
-        OVERHEAD_BYTES + size(&self.key) + size(&self.value) + headers.sum::<usize>()
+fn prefix(text: &str, max_bytes: usize) -> String {
+    text[..text.floor_char_boundary(max_bytes)].to_owned()
+}
+
+fn raw(bytes: &[u8], max_bytes: usize, detail: Detail) -> RecordData {
+    RecordData {
+        base64: (detail == Detail::Whole).then(|| STANDARD.encode(bytes)),
+        ..preview(bytes, max_bytes)
     }
 }
 
-impl Data {
-    fn new(bytes: &[u8], max_bytes: usize) -> Self {
-        let text = printable(bytes, max_bytes);
-        let shown = text.map_or(bytes.len().min(max_bytes).min(MAX_BINARY_BYTES), str::len);
-        let hex = text.is_none().then(|| {
-            bytes[..shown].iter().fold(String::new(), |mut hex, byte| {
-                let _ = write!(hex, "{byte:02x}");
-                hex
-            })
-        });
-        Self {
-            size: bytes.len(),
-            text: text.map(str::to_owned),
-            hex,
-            truncated: shown < bytes.len(),
-        }
+fn preview(bytes: &[u8], max_bytes: usize) -> RecordData {
+    let text = printable(bytes, max_bytes);
+    let shown = text.map_or(bytes.len().min(max_bytes).min(MAX_BINARY_BYTES), str::len);
+    let hex = text.is_none().then(|| {
+        bytes[..shown].iter().fold(String::new(), |mut hex, byte| {
+            let _ = write!(hex, "{byte:02x}");
+            hex
+        })
+    });
+    RecordData {
+        size: bytes.len(),
+        text: text.map(str::to_owned),
+        hex,
+        truncated: shown < bytes.len(),
+        ..RecordData::default()
     }
 }
 
@@ -156,7 +173,7 @@ mod tests {
             (&b"\0\0\0\x01a"[..], None, Some("00000001"), true),
             (&b"\x1b[2J"[..], None, Some("1b5b324a"), false),
         ] {
-            let data = Data::new(bytes, 4);
+            let data = preview(bytes, 4);
             let found = (
                 data.size,
                 data.text.as_deref(),
@@ -165,7 +182,7 @@ mod tests {
             );
             assert_eq!(found, (bytes.len(), text, hex, truncated));
         }
-        let large = Data::new(&[0xff; 100_000], MAX_TEXT_BYTES);
+        let large = preview(&[0xff; 100_000], MAX_TEXT_BYTES);
         assert_eq!(large.hex.map(|hex| hex.len()), Some(2 * MAX_BINARY_BYTES));
     }
 }

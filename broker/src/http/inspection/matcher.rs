@@ -1,0 +1,166 @@
+//! Decides whether a record has the key, the text and the time that a scan asks for.
+
+use std::ops::RangeInclusive;
+
+use kuorum_metadata::rpc::inspection::RecordScan;
+use kuorum_protocol::Timestamp;
+use memchr::memmem::Finder;
+
+use super::schemas::{Decoded, Decoder, MissingSchema};
+use super::stored::StoredRecord;
+
+/// How much is converted to lower case at a time. It fits in the processor's cache.
+const BLOCK_BYTES: usize = 16 * 1024;
+
+pub(super) struct Matcher {
+    pub times: RangeInclusive<Timestamp>,
+    key: Option<Vec<u8>>,
+    /// The key as a JSON string, if decoded keys are compared.
+    quoted_key: Option<Vec<u8>>,
+    search: Option<Substring>,
+    /// The reason for the first [`Verdict::Undecoded`].
+    pub undecoded_reason: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    No,
+    /// The raw bytes do not match, and could not be decoded.
+    Undecoded,
+    Yes,
+}
+
+impl Matcher {
+    pub(super) fn new(request: &RecordScan) -> Self {
+        let filter = &request.filter;
+        let from = filter.from_timestamp.unwrap_or(Timestamp(i64::MIN));
+        let text = request.key.as_deref().filter(|_| request.key_is_text);
+        let search = filter.search.as_deref();
+        Self {
+            times: from..=filter.to_timestamp.unwrap_or(Timestamp(i64::MAX)),
+            key: request.key.clone(),
+            quoted_key: text.and_then(|it| serde_json::to_vec(str::from_utf8(it).ok()?).ok()),
+            search: search.map(|it| Substring::new(it, filter.ignores_case)),
+            undecoded_reason: None,
+        }
+    }
+
+    /// Whether the search text is anywhere in a batch's decompressed `payload`.
+    pub(super) fn has_hit(&mut self, payload: &[u8]) -> bool {
+        self.search.as_mut().is_some_and(|it| it.is_in(payload))
+    }
+
+    /// The record's raw bytes are searched only if its batch has a hit.
+    pub(super) fn test(
+        &mut self,
+        record: &StoredRecord<'_>,
+        batch_has_hit: bool,
+        decoder: &mut Decoder,
+    ) -> Result<Verdict, MissingSchema> {
+        if !self.times.contains(&record.timestamp) {
+            return Ok(Verdict::No);
+        }
+        let reason = &mut self.undecoded_reason;
+        let by_key = match (self.key.as_deref(), self.quoted_key.as_deref()) {
+            (key, _) if key.is_none() || key == record.key => Verdict::Yes,
+            (Some(key), Some(quoted)) => {
+                let decoded = decoder.decode(record, true)?;
+                verdict(&decoded, reason, |json| json == key || json == quoted)
+            }
+            _ => Verdict::No,
+        };
+        let Some(search) = self.search.as_mut().filter(|_| by_key != Verdict::No) else {
+            return Ok(by_key);
+        };
+        if batch_has_hit {
+            let headers = record
+                .headers()
+                .flat_map(|(name, value)| [Some(name), value]);
+            let parts = [record.key, record.value].into_iter().chain(headers);
+            if parts.flatten().any(|part| search.is_in(part)) {
+                return Ok(by_key);
+            }
+        }
+        let mut by_text = Verdict::No;
+        for is_key in [false, true] {
+            let decoded = decoder.decode(record, is_key)?;
+            by_text = by_text.max(verdict(&decoded, reason, |json| search.is_in(json)));
+        }
+        Ok(by_key.min(by_text))
+    }
+}
+
+fn verdict(
+    decoded: &Decoded<'_>,
+    first_reason: &mut Option<String>,
+    mut matches: impl FnMut(&[u8]) -> bool,
+) -> Verdict {
+    match *decoded {
+        Decoded::Json { json, .. } if matches(json) => Verdict::Yes,
+        Decoded::Json { .. } | Decoded::Plain => Verdict::No,
+        Decoded::Failed(reason) => {
+            first_reason.get_or_insert_with(|| reason.to_owned());
+            Verdict::Undecoded
+        }
+    }
+}
+
+struct Substring {
+    finder: Finder<'static>,
+    ignores_case: bool,
+    lowered: Vec<u8>,
+}
+
+impl Substring {
+    fn new(wanted: &[u8], ignores_case: bool) -> Self {
+        let ignores_case = ignores_case && wanted.iter().any(u8::is_ascii_alphabetic);
+        let mut wanted = wanted.to_vec();
+        if ignores_case {
+            wanted.make_ascii_lowercase();
+        }
+        Self {
+            finder: Finder::new(&wanted).into_owned(),
+            ignores_case,
+            lowered: Vec::new(),
+        }
+    }
+
+    fn is_in(&mut self, bytes: &[u8]) -> bool {
+        if !self.ignores_case {
+            return self.finder.find(bytes).is_some();
+        }
+        // Blocks overlap, so that a match across a boundary is found.
+        let length = BLOCK_BYTES + self.finder.needle().len();
+        (0..bytes.len()).step_by(BLOCK_BYTES).any(|start| {
+            let block = &bytes[start..bytes.len().min(start + length)];
+            self.lowered.clear();
+            self.lowered
+                .extend(block.iter().map(u8::to_ascii_lowercase));
+            self.finder.find(&self.lowered).is_some()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ascii_case_is_ignored_wherever_the_text_lies() {
+        for (wanted, ignores_case, text, expected) in [
+            ("Pay-47", true, "pAY-47", true),
+            ("Pay-47", false, "pAY-47", false),
+            ("Pay-47", false, "Pay-47", true),
+            ("Pay-47", true, "Pay-4", false),
+            ("café", true, "CAFé", true),
+            ("café", true, "CAFÉ", false),
+            ("a.[", true, "ab{", false),
+        ] {
+            let mut search = Substring::new(wanted.as_bytes(), ignores_case);
+            for before in (BLOCK_BYTES - 8..BLOCK_BYTES + 2).chain([0]) {
+                let bytes = " ".repeat(before) + text;
+                assert_eq!(search.is_in(bytes.as_bytes()), expected, "{text} {before}");
+            }
+        }
+    }
+}
