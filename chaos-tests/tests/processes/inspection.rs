@@ -53,6 +53,7 @@ async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> R
 
     strangers_get_only_probes_and_metrics(&admin).await?;
     records_are_paged_and_searched(&admin).await?;
+    a_tail_follows_new_records_and_a_large_one_is_read_whole(&cluster, &admin).await?;
     transactions_are_marked_and_truncation_deletes(&cluster, &admin).await?;
     settings_sizes_and_clients_are_listed(&admin).await?;
     every_monitored_metric_exists(&cluster, &admin).await?;
@@ -125,6 +126,63 @@ async fn records_are_paged_and_searched(admin: &Admin) -> Result<()> {
         from_time.len(),
         all.iter().filter(|record| record.timestamp >= time).count()
     );
+    let at_time = all.iter().filter(|it| it.timestamp == time).count();
+    let range = format!("from_timestamp={time}&to_timestamp={time}");
+    for (query, expected) in [
+        ("search=KEY-3", 3),
+        ("search=B%3E2", 11),
+        ("search_hex=423e32", 0),
+        ("search_hex=623e32&key=key-2", 2),
+        (range.as_str(), at_time),
+    ] {
+        for order in ["asc", "desc"] {
+            let query = format!("{query}&order={order}&page_size=2");
+            assert_eq!(
+                read(admin, "orders", &query).await?.len(),
+                expected,
+                "{query}"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn a_tail_follows_new_records_and_a_large_one_is_read_whole(
+    cluster: &LocalCluster,
+    admin: &Admin,
+) -> Result<()> {
+    admin
+        .create_topic("files", 2, &[("max.message.bytes", "11000000")])
+        .await?;
+    let brokers = Arc::new(Brokers::new(cluster.clients()?));
+    let mut producer = TransactionalProducer::begin(brokers, None, "files", 2).await?;
+    for partition in 0..2 {
+        producer.write(partition, &[b"old".to_vec()]).await?;
+    }
+    let path = "/api/v1/topics/files";
+    let mut page: TopicRecords = admin.get(&format!("{path}/records")).await?;
+    for (partition, written, expected) in [
+        (0, "", ""),
+        (0, "abc", "ab"),
+        (0, "", "c"),
+        (1, "d", "d"),
+        (1, "", ""),
+    ] {
+        for value in written.bytes() {
+            producer.write(partition, &[vec![value]]).await?;
+        }
+        let token = page.tail_token.expect("a tail token");
+        let query = format!("order=asc&page_size=2&page_token={token}");
+        page = admin.get(&format!("{path}/records?{query}")).await?;
+        assert_eq!(values(&page.items).concat(), expected);
+    }
+
+    producer.write(1, &[vec![0xff; 10_200_000]]).await?;
+    let whole: TopicRecord = admin.get(&format!("{path}/partitions/1/records/2")).await?;
+    assert!(whole.value.and_then(|it| it.base64) == Some("/".repeat(13_600_000)));
+    let absent = format!("{path}/partitions/1/records/3");
+    let absent = format!("{:?}", admin.get::<TopicRecord>(&absent).await);
+    assert!(absent.contains("has not been written"), "{absent}");
     Ok(())
 }
 

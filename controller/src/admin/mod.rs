@@ -223,6 +223,7 @@ paths! {
     patch "/topics/{topic}/configs" configs::patch_topic, Topic(AlterConfigs),
         ChangesOrDryRun(objects::topic);
     get "/topics/{topic}/records" records::list, Topic(Read);
+    get "/topics/{topic}/partitions/{partition}/records/{offset}" records::get, Topic(Read);
     post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete),
         ChangesOrDryRun(objects::truncation);
     get "/topics/{topic}/restore" restore::topic, Cluster(Alter);

@@ -7,21 +7,30 @@ use futures_util::future::join_all;
 use kuorum_admin_api::TopicRecord;
 use kuorum_metadata::rpc::activity::{ActivityCursor, ActivityReport, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
-    ClientsReport, PATH_CLIENTS, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE,
-    RecordScan, RetentionCount, RetentionLimits, ScannedPartition, TruncateRequest, Truncated,
+    ClientsReport, PATH_CLIENTS, PATH_RECORD, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS,
+    PATH_TRUNCATE, ReadRecord, RecordScan, RetentionCount, RetentionLimits, ScannedPartition,
+    TruncateRequest, Truncated,
 };
-use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, RpcError};
+use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_transport::http::client::RequestBuilder;
+use serde::de::DeserializeOwned;
+use tokio::task::spawn_blocking;
 
-use super::BrokerClient;
 use super::coordinated::CHANGE_TIMEOUT;
+use super::{BrokerClient, QueryResult};
 
 /// Timeout for requests during which the broker waits or reads from disk.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps the request for a retention preview below the broker's limit on bodies.
 const TOPICS_PER_PREVIEW: usize = 5_000;
+/// The limit on a response with records. A whole record of 64 MiB fits, in base64 and decoded.
+const MAX_RECORDS_BYTES: usize = 192 * 1024 * 1024;
+/// How many whole records are fetched at a time.
+pub(super) const WHOLE_RECORDS: usize = 2;
+const WHOLE_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl BrokerClient {
     /// Fetches the traffic counts and leadership changes that a broker has recorded after the
@@ -92,7 +101,10 @@ impl BrokerClient {
                 .client
                 .post(&leader.http, PATH_SCAN)
                 .header(HEADER_CLUSTER_ID, cluster_id);
-            requests.push(self.fetch_within::<Vec<_>>(request.json(&part), SLOW_TIMEOUT));
+            requests.push(self.fetch_records::<Vec<ScannedPartition<TopicRecord>>>(
+                request.json(&part),
+                SLOW_TIMEOUT,
+            ));
         }
         join_all(requests)
             .await
@@ -100,6 +112,51 @@ impl BrokerClient {
             .flatten()
             .flatten()
             .collect()
+    }
+
+    /// Reads one whole record from its leader.
+    ///
+    /// # Errors
+    /// If there is no such record, or it cannot be read.
+    pub async fn record(
+        &self,
+        image: &MetadataImage,
+        cluster_id: &str,
+        wanted: ReadRecord,
+    ) -> Result<TopicRecord, RpcError> {
+        let unavailable = |why: &str| RpcError::new(ErrorCode::LeaderNotAvailable, why);
+        let partition = image.partition(wanted.topic_id, wanted.partition);
+        let leader = partition.and_then(|it| image.broker(it.leader?));
+        let leader = leader.ok_or_else(|| unavailable("the partition has no leader"))?;
+        let permit = tokio::time::timeout(SLOW_TIMEOUT, self.whole_records.acquire()).await;
+        let _permit = permit.map_err(|_| unavailable("too many records are being read"))?;
+        let request = self.client.post(&leader.http, PATH_RECORD);
+        let request = request.header(HEADER_CLUSTER_ID, cluster_id).json(&wanted);
+        match self
+            .fetch_records::<Reply<TopicRecord>>(request, WHOLE_RECORD_TIMEOUT)
+            .await
+        {
+            Some(Reply::Ok(record)) => Ok(record),
+            Some(Reply::Err(error)) => Err(error),
+            None => Err(unavailable(&format!(
+                "broker {} did not respond, or runs an older version",
+                leader.id
+            ))),
+        }
+    }
+
+    /// Parses the response off the runtime, which the quorum needs.
+    async fn fetch_records<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: RequestBuilder,
+        timeout: Duration,
+    ) -> Option<T> {
+        let response = self.send_limited(request, timeout, MAX_RECORDS_BYTES).await;
+        let QueryResult::Found(bytes) = response else {
+            return None;
+        };
+        let parsed = spawn_blocking(move || serde_json::from_slice::<T>(&bytes).ok());
+        parsed.await.ok()?
     }
 
     /// Has the leaders truncate their partitions. Returns a result for each, by partition.

@@ -40,6 +40,7 @@ use kuorum_transport::Clock;
 use kuorum_transport::http::client::{Client, RequestBuilder, read_body};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
 
 pub use coordinated::{Coordinated, Merged};
 pub use hanging::Hanging;
@@ -93,6 +94,7 @@ pub struct BrokerClient {
     clock: Clock,
     cache: Arc<Mutex<ReportCache>>,
     usage: Arc<Mutex<Option<usage::CachedUsage>>>,
+    whole_records: Arc<Semaphore>,
 }
 
 impl BrokerClient {
@@ -103,6 +105,7 @@ impl BrokerClient {
             clock,
             cache: Arc::default(),
             usage: Arc::default(),
+            whole_records: Arc::new(Semaphore::new(inspection::WHOLE_RECORDS)),
         }
     }
 
@@ -306,6 +309,16 @@ impl BrokerClient {
     }
 
     async fn send(&self, request: RequestBuilder, timeout: Duration) -> QueryResult<Bytes> {
+        self.send_limited(request, timeout, MAX_RESPONSE_BYTES)
+            .await
+    }
+
+    async fn send_limited(
+        &self,
+        request: RequestBuilder,
+        timeout: Duration,
+        max_bytes: usize,
+    ) -> QueryResult<Bytes> {
         let exchange = async {
             let Ok(response) = request.send().await else {
                 return QueryResult::Failed;
@@ -316,7 +329,7 @@ impl BrokerClient {
             if !response.status().is_success() {
                 return QueryResult::Failed;
             }
-            let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
+            let body = read_body(response.into_body(), max_bytes).await;
             body.map_or(QueryResult::Failed, QueryResult::Found)
         };
         tokio::select! {

@@ -216,6 +216,8 @@ async fn the_views_across_topics_name_only_those_that_the_caller_may_describe() 
         ("GET /rates?topic=payroll", 403),
         ("GET /failovers?topic=payroll", 403),
         ("GET /topics/orders/records", 403),
+        ("GET /topics/orders/records?search=a", 403),
+        ("GET /topics/orders/partitions/0/records/0", 403),
     ] {
         assert_eq!(
             api.call("alice", route, Value::Null).await.0,

@@ -95,8 +95,8 @@ pub(crate) async fn check(
     access.audit_allowed |= route.path == BACKUP_PATH;
     // Requests that read record contents are written to the audit log even when they are allowed,
     // as changes are.
-    access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read)
-        || route.path.ends_with("/records");
+    access.audit_allowed |=
+        route.permission == Permission::Salvage(Operation::Read) || route.path.contains("/records");
     match route.permission {
         Permission::Public
         | Permission::Authenticated

@@ -122,6 +122,16 @@ fn take_int64(uri: &mut Uri) -> Option<bool> {
 /// A JSON response.
 pub(crate) struct Json<T>(pub(crate) T);
 
+impl<T: Serialize + Send + 'static> Json<T> {
+    /// Serializes a body of many megabytes off the runtime, which the quorum needs.
+    pub(crate) async fn into_large_response(self) -> Response {
+        let context = RequestContext::current();
+        let work = move || CONTEXT.sync_scope(context, || self.into_response());
+        let response = tokio::task::spawn_blocking(work).await;
+        response.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+    }
+}
+
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         match to_json(&self.0, RequestContext::current().int64_as_string) {
