@@ -24,6 +24,7 @@ use kuorum_transport::tls::{Acceptor, Connector, TlsError};
 use kuorum_transport::{
     Accepting, Clock, Dialing, Ended, Network, OwnListener, Supervisor, SystemNetwork, http,
 };
+use tokio::sync::Semaphore;
 
 use crate::active::Active;
 use crate::activity::{self, Activity};
@@ -50,6 +51,8 @@ use crate::tls::Certificates;
 const RPC_CONNECTIONS: usize = 2_048;
 /// Connection limit of the admin listener.
 const ADMIN_CONNECTIONS: usize = 512;
+/// How many records may be produced through the admin API at once.
+const ADMIN_PRODUCES: usize = 4;
 /// Timeout for connecting to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long in-flight requests may run after shutdown begins.
@@ -223,7 +226,7 @@ impl Controller {
             active.clone(),
             quorum.clone(),
             broker_client.clone(),
-            broker_dialer,
+            Arc::clone(&broker_dialer),
             clock.clone(),
         );
         supervisor.spawn(
@@ -275,6 +278,8 @@ impl Controller {
             certificates: certificates.clone(),
             clock: clock.clone(),
             config: Arc::clone(&config),
+            broker_dialer,
+            produce_permits: Arc::new(Semaphore::new(ADMIN_PRODUCES)),
             event_streams: events::streams(),
             going_down: going_down.clone(),
         };

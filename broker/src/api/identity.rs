@@ -62,7 +62,7 @@ pub(crate) fn is_node_client_id(client_id: &str) -> bool {
     let broker = client_id.strip_prefix("broker-");
     broker.is_some_and(|id| id.parse::<i32>().is_ok())
         || FetcherId::parse(client_id).is_some()
-        || client_id == "kuorum-salvage-replay"
+        || matches!(client_id, "kuorum-salvage-replay" | "kuorum-admin-produce")
 }
 
 #[cfg(test)]
@@ -157,6 +157,7 @@ mod tests {
             "broker-12-fetcher",
             "broker-12-fetcher-3",
             "kuorum-salvage-replay",
+            "kuorum-admin-produce",
         ] {
             assert!(is_node_client_id(id), "{id}");
         }

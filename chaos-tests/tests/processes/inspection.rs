@@ -57,6 +57,7 @@ async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> R
     transactions_are_marked_and_truncation_deletes(&cluster, &admin).await?;
     settings_sizes_and_clients_are_listed(&admin).await?;
     every_monitored_metric_exists(&cluster, &admin).await?;
+    records_are_produced_and_resent(&cluster, &admin).await?;
     a_failover_is_measured(&cluster, &admin, &producer).await
 }
 
@@ -247,6 +248,84 @@ async fn transactions_are_marked_and_truncation_deletes(
     Ok(())
 }
 
+async fn records_are_produced_and_resent(cluster: &LocalCluster, admin: &Admin) -> Result<()> {
+    let path = |topic: &str| format!("/api/v1/topics/{topic}/records");
+    for (topic, partitions, config) in [
+        ("letters", 3, ("max.message.bytes", "2000000")),
+        ("copies", 6, ("cleanup.policy", "compact")),
+    ] {
+        admin.create_topic(topic, partitions, &[config]).await?;
+        let is_served = async || {
+            let page: TopicRecords = admin.get(&path(topic)).await?;
+            Ok(page.missing_partitions.is_empty())
+        };
+        admin
+            .wait_until(SETTLE, "the leaders serve", is_served)
+            .await?;
+    }
+    let produce = async |topic: &str, body: serde_json::Value| {
+        let written = admin.post(&path(topic), &body).await?;
+        let (partition, offset) = (&written["partition"], &written["offset"]);
+        let at = format!("/api/v1/topics/{topic}/partitions/{partition}/records/{offset}");
+        admin.get::<TopicRecord>(&at).await
+    };
+    let resend = |topic: &str, partition: i32, offset: i64| json!({"source": {"topic": topic, "partition": partition, "offset": offset}});
+
+    let values = [json!(null), json!({"text": ""}), json!({"hex": "00ff"})];
+    let headers = values.iter().cycle().take(30);
+    let headers = Vec::from_iter(headers.map(|value| json!({"name": "h", "value": value})));
+    let mut body = json!({"key": {"text": "user_10"}, "headers": headers, "dry_run": true});
+    let preview = admin.post(&path("letters"), &body).await?;
+    assert!(
+        preview["partition"] == 2 && preview["offset"].is_null(),
+        "{preview}"
+    );
+    body["dry_run"] = json!(false);
+    let letter = produce("letters", body).await?;
+    assert_eq!((letter.partition, letter.offset), (2, 0));
+    let stored = letter
+        .headers
+        .iter()
+        .map(|it| it.value.as_ref()?.base64.as_deref());
+    assert_eq!(
+        Vec::from_iter(stored),
+        [None, Some(""), Some("AP8=")].repeat(10)
+    );
+    let copy = produce("copies", resend("letters", 2, 0)).await?;
+    assert_eq!((copy.partition, copy.offset), (5, 0));
+    assert_eq!(
+        (copy.key, copy.value, copy.headers),
+        (letter.key, None, letter.headers)
+    );
+
+    // This is larger than a request's body may be, and fits into the second topic only compressed.
+    let config = cluster.clients()?.producer()?;
+    let producer = Producer::new(config.with("max.request.size", "2000000")?)?;
+    let large =
+        ProducerRecord::new("letters", "abc".repeat(400_000)).with_key("user_10".to_owned());
+    producer.send(large).await?.await?;
+    for topic in ["letters", "copies"] {
+        let copy = produce(topic, resend("letters", 2, 1)).await?;
+        assert!(copy.value.and_then(|it| it.base64) == Some("YWJj".repeat(400_000)));
+    }
+
+    let mut aborted = resend("ledger", 0, 1);
+    for (topic, body, code) in [
+        ("copies", json!({"value": {"text": "a"}}), "INVALID_RECORD"),
+        ("copies", json!({"partition": 6}), "UNKNOWN_TOPIC_OR"),
+        ("absent", json!({}), "UNKNOWN_TOPIC_OR"),
+        ("__transaction_state", json!({}), "INVALID_TOPIC"),
+        ("letters", aborted.clone(), "INVALID_TXN_STATE"),
+    ] {
+        let refused = admin.post(&path(topic), &body).await;
+        assert!(format!("{refused:?}").contains(code), "{refused:?}");
+    }
+    aborted["source"]["allow_uncommitted"] = json!(true);
+    assert_eq!(produce("letters", aborted).await?.transaction, None);
+    assert_eq!(read(admin, "letters", "").await?.len(), 4);
+    Ok(())
+}
+
 async fn settings_sizes_and_clients_are_listed(admin: &Admin) -> Result<()> {
     let settings: Page<ConfigEntry> = admin.get("/api/v1/brokers/2/configs").await?;
     let id = settings
@@ -369,7 +448,7 @@ async fn a_failover_is_measured(
     };
     admin
         .wait_until(SETTLE, "the rates add up to the writes", async || {
-            Ok(written().await? >= 33.0)
+            Ok(written().await? >= 39.0)
         })
         .await?;
     let leader = admin
@@ -410,7 +489,7 @@ async fn a_failover_is_measured(
         "{it:?}"
     );
     assert!(
-        written().await? >= 33.0,
+        written().await? >= 39.0,
         "the killed broker's traffic is remembered"
     );
     Ok(())

@@ -24,8 +24,8 @@ use kuorum_metadata::acl::Operation::{
 use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
+use kuorum_transport::{Clock, Dialing};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi;
@@ -54,8 +54,9 @@ use routes::mirrors::{checks, follow, rejoin, switch};
 use routes::{
     acls, annotations, archive, audit, balancer, blocked_keys, brokers, clients, configs,
     elections, epochs, events, features, groups, health, incidents, index, matrix, metrics,
-    mirrors, partitions, probes, quorum, quotas, rates, reassignments, records, recovery, restore,
-    salvage, scrub, sizes, stop_checks, topics, transactions, truncation, user_imports, users,
+    mirrors, partitions, probes, produce, quorum, quotas, rates, reassignments, records, recovery,
+    restore, salvage, scrub, sizes, stop_checks, topics, transactions, truncation, user_imports,
+    users,
 };
 
 /// The largest body of an admin request.
@@ -71,6 +72,10 @@ pub struct Admin {
     pub active: Active,
     pub quorum: Quorum,
     pub broker_client: BrokerClient,
+    /// Connects to the brokers' inter-broker listener.
+    pub broker_dialer: Arc<dyn Dialing>,
+    /// Limits how many records are being produced at once, since each is held in memory.
+    pub produce_permits: Arc<Semaphore>,
     pub replays: Replays,
     pub mirrors: Mirrors,
     pub archive: Archive,
@@ -224,6 +229,8 @@ paths! {
         ChangesOrDryRun(objects::topic);
     get "/topics/{topic}/records" records::list, Topic(Read);
     get "/topics/{topic}/partitions/{partition}/records/{offset}" records::get, Topic(Read);
+    post "/topics/{topic}/records" produce::produce, Topic(Write),
+        ChangesOrDryRun(objects::produced_record);
     post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete),
         ChangesOrDryRun(objects::truncation);
     get "/topics/{topic}/restore" restore::topic, Cluster(Alter);

@@ -6,8 +6,11 @@ use kuorum_admin_api::{
 };
 use reqwest::Method;
 use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
 
-use crate::support::{Cluster, PATIENCE};
+use crate::support::{Cluster, PATIENCE, registration};
 
 pub(crate) async fn send(
     cluster: &Cluster,
@@ -465,4 +468,40 @@ async fn a_problem_names_the_field_and_says_what_to_do() {
         .await
         .unwrap();
     assert!(description["paths"]["/api/v1/topics/{topic}/partitions"]["post"].is_object());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unanswered_produce_is_sent_once_and_has_an_unknown_outcome() {
+    let cluster = Cluster::start_with(3, &[("broker.session.timeout.ms", "600000")]).await;
+    let leader = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut broker = registration(1);
+    for listener in &mut broker.listeners {
+        listener.port = leader.local_addr().unwrap().port();
+    }
+    cluster.join_with(broker).await;
+    cluster.create_topic("orders", 1, 1).await;
+    let standby = cluster.active().await % 3 + 1;
+    let mut received = 0;
+    let hang_up = async {
+        while let Ok((mut socket, _)) = leader.accept().await {
+            // A request begins with its size and its API key, which is 0 for Produce.
+            let mut start = [0; 6];
+            let read = timeout(PATIENCE, socket.read_exact(&mut start)).await;
+            received += usize::from(matches!(read, Ok(Ok(_))) && start[4..] == [0, 0]);
+        }
+    };
+    let (path, body) = (
+        "/api/v1/topics/orders/records",
+        json!({"value": {"text": "a"}}),
+    );
+    let response = tokio::select! {
+        response = send(&cluster, standby, Method::POST, path, Some(body)) => response,
+        () = hang_up => panic!("the listener failed"),
+    };
+    let problem: Problem = response.json().await.unwrap();
+    assert_eq!(
+        (problem.status, problem.retriable, received),
+        (504, false, 1),
+        "{problem:?}"
+    );
 }

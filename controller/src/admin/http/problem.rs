@@ -304,6 +304,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
+        | ErrorCode::NotEnoughReplicas
         | ErrorCode::LeaderNotAvailable => StatusCode::SERVICE_UNAVAILABLE,
         ErrorCode::ThrottlingQuotaExceeded => StatusCode::TOO_MANY_REQUESTS,
         ErrorCode::RequestTimedOut => StatusCode::GATEWAY_TIMEOUT,

@@ -24,6 +24,7 @@ pub(super) mod metrics;
 pub(super) mod mirrors;
 pub(super) mod partitions;
 pub(super) mod probes;
+pub(super) mod produce;
 pub(super) mod quorum;
 pub(super) mod quotas;
 pub(super) mod rates;

@@ -267,7 +267,7 @@ fn check(query: &RecordQuery, partitions: usize) -> Result<(usize, RecordScan), 
     Ok((page_size, scan))
 }
 
-fn from_hex(hex: &str) -> Option<Vec<u8>> {
+pub(super) fn from_hex(hex: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let pairs = hex.as_bytes().chunks(2);
     pairs

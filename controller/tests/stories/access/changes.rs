@@ -62,6 +62,32 @@ async fn every_changing_route_leaves_a_line() {
 }
 
 #[tokio::test]
+async fn producing_needs_write_and_read_on_the_source_and_leaves_no_contents() {
+    let api = Api::start(1, "enforce").await;
+    let route = "POST /topics/orders/records";
+    let secret = json!({ "text": "hunter2" });
+    let headers = json!([{ "name": "hunter2", "value": secret }]);
+    let record = json!({ "key": secret, "value": secret, "headers": headers, "dry_run": true });
+    api.allow_alice("read", "topic", "orders").await;
+    assert_eq!(api.call("alice", route, record.clone()).await.0, 403);
+    api.allow_alice("write", "topic", "orders").await;
+    api.ok("alice", route, record).await;
+    for topic in ["payroll", "absent"] {
+        let resend = json!({ "source": { "topic": topic, "partition": 0, "offset": 7 } });
+        assert_eq!(api.call("alice", route, resend).await.0, 403);
+    }
+    let mut found = lines(api).await;
+    found.retain(|line| line["principal"] == "User:alice");
+    let has = |outcome: &str, detail: &str, value: &str| {
+        found
+            .iter()
+            .any(|line| line["outcome"] == outcome && line["details"][detail] == value)
+    };
+    assert!(has("succeeded", "partition", "0"), "{found:?}");
+    assert!(has("denied", "source.topic", "payroll"), "{found:?}");
+}
+
+#[tokio::test]
 async fn a_dry_run_is_refused_where_there_is_none() {
     let api = Api::start(1, "enforce").await;
     for (dry_run, expected) in [(true, 400), (false, 404)] {

@@ -134,6 +134,19 @@ pub(crate) fn topic_restore(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     call.push(lines, "TOPIC", "topic", &fields);
 }
 
+/// Records where a record was written and where it was copied from, but none of its contents.
+pub(crate) fn produced_record(call: &Exchange<'_>, lines: &mut Lines<'_>) {
+    lines.push("TOPIC", &text(&call.input["topic"]), call.status(), || {
+        let partition = call.output("partition").as_i64();
+        let source_fields = ["topic", "partition", "offset", "allow_uncommitted"];
+        json!({
+            "partition": partition.or(call.input["partition"].as_i64()),
+            "offset": call.output("offset"),
+            "source": pick(&call.input["source"], &source_fields),
+        })
+    });
+}
+
 pub(crate) fn truncation(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     let items = list(call.output("items"));
     if items.is_empty() {
