@@ -167,18 +167,23 @@ impl<'a> RawRecord<'a> {
         out.extend_from_slice(self.headers);
     }
 
+    /// Iterates over the names and values of the record's headers, in order.
+    #[inline]
+    pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
+        let mut rest = self.headers;
+        std::iter::from_fn(move || {
+            let name = take_nullable(&mut rest).ok()??;
+            Some((name, take_nullable(&mut rest).ok()?))
+        })
+    }
+
     /// Decodes the record's headers, in order. Invalid UTF-8 in a header's name is replaced with
     /// U+FFFD.
     fn owned_headers(&self, source: &Bytes) -> Vec<(String, Option<Bytes>)> {
         // `read` has already checked that `header_count` headers, of at least two bytes each, fit
         // in the input. A forged count therefore cannot cause a huge allocation.
         let mut headers = Vec::with_capacity(self.header_count as usize);
-        let mut walk = self.headers;
-        for _ in 0..self.header_count {
-            let (Ok(Some(name)), Ok(value)) = (take_nullable(&mut walk), take_nullable(&mut walk))
-            else {
-                break;
-            };
+        for (name, value) in self.headers() {
             let name = String::from_utf8_lossy(name).into_owned();
             headers.push((name, value.map(|value| source.slice_ref(value))));
         }
@@ -207,7 +212,7 @@ impl<'a> RawRecords<'a> {
     }
 
     /// Returns the size of the payload that has not been read yet.
-    pub(crate) fn remaining_bytes(&self) -> usize {
+    pub fn remaining_bytes(&self) -> usize {
         self.rest.len()
     }
 }

@@ -62,7 +62,7 @@ impl Matcher {
         }
         let reason = &mut self.undecoded_reason;
         let by_key = match (self.key.as_deref(), self.quoted_key.as_deref()) {
-            (key, _) if key.is_none() || key == record.key => Verdict::Yes,
+            (key, _) if key.is_none() || key == record.raw.key => Verdict::Yes,
             (Some(key), Some(quoted)) => {
                 let decoded = decoder.decode(record, true)?;
                 verdict(&decoded, reason, |json| json == key || json == quoted)
@@ -74,9 +74,12 @@ impl Matcher {
         };
         if batch_has_hit {
             let headers = record
+                .raw
                 .headers()
                 .flat_map(|(name, value)| [Some(name), value]);
-            let parts = [record.key, record.value].into_iter().chain(headers);
+            let parts = [record.raw.key, record.raw.value]
+                .into_iter()
+                .chain(headers);
             if parts.flatten().any(|part| search.is_in(part)) {
                 return Ok(by_key);
             }

@@ -125,8 +125,12 @@ impl Decoder {
         record: &StoredRecord<'a>,
         is_key: bool,
     ) -> Result<Decoded<'a>, MissingSchema> {
-        let bytes = if is_key { record.key } else { record.value };
-        let Some((id, payload)) = bytes.and_then(|it| schema_ref(it, is_key, record.headers()))
+        let bytes = if is_key {
+            record.raw.key
+        } else {
+            record.raw.value
+        };
+        let Some((id, payload)) = bytes.and_then(|it| schema_ref(it, is_key, record.raw.headers()))
         else {
             return Ok(Decoded::Plain);
         };

@@ -35,19 +35,19 @@ pub(super) fn record(
     detail: Detail,
     decoder: &mut Decoder,
 ) -> Result<TopicRecord, MissingSchema> {
-    let headers = record.headers().take(match detail {
+    let headers = record.raw.headers().take(match detail {
         Detail::Preview => MAX_HEADERS,
         Detail::Whole => MAX_WHOLE_HEADERS,
     });
     Ok(TopicRecord {
         offset: record.offset.0,
         timestamp: record.timestamp.0,
-        key: key_or_value(record.key, &decoder.decode(record, true)?, detail),
-        value: key_or_value(record.value, &decoder.decode(record, false)?, detail),
+        key: key_or_value(record.raw.key, &decoder.decode(record, true)?, detail),
+        value: key_or_value(record.raw.value, &decoder.decode(record, false)?, detail),
         headers: headers
             .map(|(name, value)| header(name, value, detail))
             .collect(),
-        header_count: record.header_count,
+        header_count: record.raw.headers().count(),
         ..TopicRecord::default()
     })
 }
