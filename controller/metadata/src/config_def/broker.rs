@@ -13,6 +13,7 @@ use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
 use super::key::{INT_MAX, LONG_MAX, int, long};
 use super::listeners::{self, ListenerConfig, Role};
 use super::node::{LogFormat, require_controllers};
+use super::schema_registry::RegistryOptions;
 use super::security::SecurityConfig;
 use super::share::ShareConfig;
 use super::table::settings;
@@ -206,6 +207,7 @@ settings! {
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         archive: ArchiveConfig = ArchiveConfig::read(values);
+        schema_registry: Option<RegistryOptions> = RegistryOptions::read(values);
         share: ShareConfig = ShareConfig::read(values);
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// This broker's estimate of the longest time that the controller waits for a heartbeat

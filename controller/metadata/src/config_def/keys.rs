@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 
 use kuorum_security::Mechanism;
+use kuorum_security::settings::is_secret_key;
 
 use super::broker::BrokerConfig;
 use super::controller::ControllerConfig;
@@ -12,7 +13,7 @@ use super::listeners::ListenerConfig;
 use super::security::{AuditConfig, SecurityConfig};
 use super::share::{self, ShareConfig};
 use super::topic::TopicConfig;
-use super::{archive, authentication, cluster, listeners, node, topic, unused};
+use super::{archive, authentication, cluster, listeners, node, schema_registry, topic, unused};
 
 static TOPIC_KEYS: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| sorted([TopicConfig::KEYS, topic::OTHER_KEYS].concat()));
@@ -22,6 +23,7 @@ static FILE_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
         cluster::KEYS,
         node::KEYS,
         archive::KEYS,
+        schema_registry::KEYS,
         listeners::KEYS,
         listeners::BROKER_KEYS,
         authentication::KEYS,
@@ -90,6 +92,11 @@ pub fn loggable_value<'a>(name: &str, value: &'a str) -> &'a str {
         true => value,
         false => "[hidden]",
     }
+}
+
+/// Whether a node's or a client's setting is a secret. The name may have a listener prefix.
+pub fn is_secret(name: &str) -> bool {
+    is_secret_key(name) || file_key(name).is_some_and(ConfigKey::is_sensitive)
 }
 
 /// Returns the definition of a key used in config files or as a cluster default.

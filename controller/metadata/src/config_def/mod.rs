@@ -20,6 +20,7 @@ mod load;
 mod node;
 mod properties;
 mod providers;
+mod schema_registry;
 mod security;
 mod share;
 mod table;
@@ -36,7 +37,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
 pub(crate) use keys::why_not_dynamic;
 pub use keys::{
-    broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys,
+    broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys, is_secret,
     loggable_value, nearest, topic_key, topic_keys, unknown_key,
 };
 pub use listeners::{CLIENT, INTERNAL, ListenerConfig};
@@ -45,6 +46,7 @@ pub(crate) use load::BROKER_RETENTION_KEYS;
 pub use node::LogFormat;
 pub use properties::{RawConfig, parse_properties, read_properties};
 pub use providers::{External, ReadExternal, resolve_providers};
+pub use schema_registry::{RegistryLogin, RegistryOptions};
 pub use security::{AuditConfig, AuthorizerMode, NodeTls, SecurityConfig};
 pub use share::{Bounds, ShareConfig};
 pub use topic::{CleanupPolicy, CompressionType, Durability, TimestampType, TopicConfig};
