@@ -18,8 +18,9 @@ kuorum-admin-api: kuorum-protocol
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
 kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-storage kuorum-mutations
 kuorum-archive: kuorum-protocol kuorum-security kuorum-metadata kuorum-transport kuorum-mutations
+kuorum-schema: kuorum-metadata kuorum-transport
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
-kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
+kuorum-cli: kuorum-schema kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
 kuorum-controller: kuorum-coordinator kuorum-archive kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
 kuorum-broker: kuorum-schema kuorum-archive kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-server: kuorum-archive kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport

@@ -44,7 +44,9 @@ list_dependencies() {
         -p kuorum-cli -p kuorum-server -p kuorum-broker -p kuorum-controller |
         sed -E '/^kuorum-/d; /^$/d; s/ \((\*|proc-macro)\)//g' | LC_ALL=C sort -u
     # The Apache License requires passing on a NOTICE file. No other crate has one.
-    local version
-    version=$(sed -n '/^name = "object_store"/{n;s/.*"\(.*\)"/\1/p}' "$checkout/Cargo.lock")
-    sed 's/^/# /' "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"object_store-$version/NOTICE.txt"
+    local crate version
+    for crate in apache-avro object_store; do
+        version=$(sed -n '/^name = "'"$crate"'"/{n;s/.*"\(.*\)"/\1/p}' "$checkout/Cargo.lock")
+        sed 's/^/# /' "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate-$version"/NOTICE*
+    done
 }

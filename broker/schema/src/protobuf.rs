@@ -1,0 +1,54 @@
+//! Protobuf records: a path of indexes to a message type in the schema, then the message.
+
+mod built_in;
+mod parse;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+
+use crate::framing::Payload;
+use crate::input::Input;
+use crate::json::{Json, Written};
+
+#[derive(Debug)]
+pub(crate) struct Protobuf(FileDescriptor);
+
+impl Protobuf {
+    pub(crate) fn parse(text: &str, references: &[(String, String)]) -> Result<Self, String> {
+        parse::compile(text, references).map(Self)
+    }
+
+    pub(crate) fn name(&self, payload: Payload<'_>) -> Option<String> {
+        Some(self.split(payload).ok()?.0.full_name().to_owned())
+    }
+
+    pub(crate) fn decode(&self, payload: Payload<'_>, json: &mut Json<'_>) -> Written {
+        let (of, bytes) = self.split(payload)?;
+        write::Writer::new(json).encoded(of, bytes, 0)
+    }
+
+    fn split<'a>(&self, payload: Payload<'a>) -> Result<(MessageDescriptor, &'a [u8]), String> {
+        let mut input = Input(payload.in_header.unwrap_or(payload.bytes));
+        let of = self.message_type(&mut input);
+        let of = of.ok_or("its message indexes name no message of the schema")?;
+        Ok((of, payload.in_header.map_or(input.0, |_| payload.bytes)))
+    }
+
+    fn message_type(&self, input: &mut Input<'_>) -> Option<MessageDescriptor> {
+        let mut next = || usize::try_from(input.zigzag().ok()?).ok();
+        // An empty path is short for the first message.
+        let count = next()?;
+        let mut found = self
+            .0
+            .messages()
+            .nth(if count == 0 { 0 } else { next()? })?;
+        for _ in 1..count {
+            let child = found.child_messages().nth(next()?)?;
+            found = child;
+        }
+        Some(found)
+    }
+}

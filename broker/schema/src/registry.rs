@@ -1,0 +1,103 @@
+//! Gets schemas from a registry with Confluent's REST API.
+//!
+//! Invariant: one schema is fetched and parsed at a time, so the cache's limits are exact.
+
+mod cache;
+mod client;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use kuorum_metadata::config_def::RegistryOptions;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use self::cache::{Cache, Fetched};
+use self::client::Client;
+use crate::error::SchemaError;
+use crate::framing::{SchemaId, SchemaRef};
+use crate::schema::Schema;
+
+/// For a schema with all its references.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The parsers recurse to a bounded depth, but with large frames.
+const PARSER_STACK_BYTES: usize = 32 << 20;
+/// A parser's error may quote the schema, and is repeated for each record.
+const MAX_REASON_BYTES: usize = 300;
+
+/// A caching client of a schema registry. Clones share the cache.
+#[derive(Clone, Debug)]
+pub struct Registry {
+    client: Arc<tokio::sync::Mutex<Client>>,
+    cache: Arc<Mutex<Cache>>,
+}
+
+impl Registry {
+    /// Reads the TLS files, which blocks. It does not contact the registry.
+    pub fn new(options: &RegistryOptions) -> Result<Self, SchemaError> {
+        let client = Client::new(options).map_err(|why| {
+            SchemaError::Unavailable(format!("cannot use the schema.registry settings: {why}"))
+        })?;
+        Ok(Self {
+            client: Arc::new(client.into()),
+            cache: Arc::new(Mutex::new(Cache::new())),
+        })
+    }
+
+    /// Returns the result of [`Self::schema`] if that needs no request.
+    pub fn cached(&self, wanted: SchemaRef) -> Option<Result<Arc<Schema>, SchemaError>> {
+        self.cache.lock().get(wanted, Instant::now())
+    }
+
+    /// Returns a schema within ten seconds. A fetch goes on if its caller stops waiting.
+    pub async fn schema(&self, wanted: SchemaRef) -> Result<Arc<Schema>, SchemaError> {
+        if let Some(found) = self.cached(wanted) {
+            return found;
+        }
+        let found = timeout(FETCH_TIMEOUT, self.fetch_in_turn(wanted)).await;
+        found.ok().flatten().unwrap_or_else(|| Err(too_slow()))
+    }
+
+    async fn fetch_in_turn(&self, wanted: SchemaRef) -> Option<Result<Arc<Schema>, SchemaError>> {
+        let mut client = Arc::clone(&self.client).lock_owned().await;
+        if let Some(found) = self.cached(wanted) {
+            return Some(found);
+        }
+        let cache = Arc::clone(&self.cache);
+        let task = tokio::spawn(async move {
+            let fetched = fetch(&mut client, wanted.id).await;
+            let (mut cache, now) = (cache.lock(), Instant::now());
+            cache.insert(wanted, fetched, now);
+            cache.get(wanted, now)
+        });
+        task.await.ok()?
+    }
+}
+
+async fn fetch(client: &mut Client, id: SchemaId) -> Fetched {
+    let source = timeout(FETCH_TIMEOUT, client.source(id)).await;
+    let source = source.map_err(|_| too_slow())??;
+    let (size, (sender, parsed)) = (source.size(), oneshot::channel());
+    // If the thread cannot start or panics, the closed channel says so.
+    let _ = thread::Builder::new()
+        .name("schema-parser".to_owned())
+        .stack_size(PARSER_STACK_BYTES)
+        .spawn(move || drop(sender.send(Schema::parse(&source))));
+    let why = match parsed.await {
+        Ok(Ok(schema)) => return Ok((Arc::new(schema), size)),
+        Ok(Err(why)) => why,
+        Err(_) => "the parser failed".to_owned(),
+    };
+    let why = &why[..why.floor_char_boundary(MAX_REASON_BYTES)];
+    Err(SchemaError::Invalid(format!(
+        "{id} cannot be parsed: {why}"
+    )))
+}
+
+fn too_slow() -> SchemaError {
+    SchemaError::Unavailable("the schema registry did not answer in time".to_owned())
+}

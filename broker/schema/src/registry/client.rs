@@ -1,0 +1,242 @@
+//! The HTTP requests for a schema and its references.
+//!
+//! Invariant: errors quote neither the URL nor a failed response, which may echo the login.
+
+use std::error::Error;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use kuorum_metadata::config_def::{RegistryLogin, RegistryOptions};
+use kuorum_transport::tls::{self, Connector};
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{StatusCode, Url, redirect};
+use serde::Deserialize;
+
+use crate::error::SchemaError;
+use crate::framing::SchemaId;
+use crate::schema::{Format, Source};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the responses about one schema and its references together.
+const MAX_BYTES: usize = 1 << 20;
+const MAX_REFERENCES: usize = 100;
+const MEDIA_TYPES: &str = "application/vnd.schemaregistry.v1+json, application/json";
+
+#[derive(Debug)]
+pub(super) struct Client {
+    http: reqwest::Client,
+    /// The first is used until it fails.
+    urls: Vec<Url>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Registered {
+    schema: String,
+    schema_type: Option<Format>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+impl Client {
+    pub(super) fn new(options: &RegistryOptions) -> Result<Self, Box<dyn Error>> {
+        let urls = options.urls.iter().map(|url| Url::parse(url));
+        let urls = urls.collect::<Result<Vec<_>, _>>()?;
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT, HeaderValue::from_static(MEDIA_TYPES));
+        if let Some(login) = &options.login {
+            let mut value = HeaderValue::try_from(match login {
+                RegistryLogin::Basic(it) => {
+                    format!("Basic {}", BASE64_STANDARD.encode(it.expose()))
+                }
+                RegistryLogin::Bearer(token) => format!("Bearer {}", token.expose()),
+            })?;
+            value.set_sensitive(true);
+            headers.insert(AUTHORIZATION, value);
+        }
+        let builder = reqwest::Client::builder()
+            .user_agent(concat!("kuorum/", env!("CARGO_PKG_VERSION")))
+            .default_headers(headers)
+            .http1_only()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .timeout(REQUEST_TIMEOUT);
+        let builder = if urls.iter().any(|url| url.scheme() == "https") {
+            builder.tls_backend_preconfigured(Connector::new(&options.tls)?.client_config())
+        } else {
+            // `reqwest` panics without a provider. This fails only if one is installed already.
+            #[allow(
+                deprecated,
+                reason = "ring is the only provider that this project builds"
+            )]
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            builder.tls_certs_only([])
+        };
+        let http = builder.build()?;
+        Ok(Self { http, urls })
+    }
+
+    pub(super) async fn source(&mut self, id: SchemaId) -> Result<Source, SchemaError> {
+        let (kind, key) = match id {
+            SchemaId::Number(number) => ("ids", number.to_string()),
+            SchemaId::Guid(guid) => ("guids", guid.to_string()),
+        };
+        let mut bytes_left = MAX_BYTES;
+        let root = self
+            .get(id, &["schemas", kind, &key], None, &mut bytes_left)
+            .await?;
+        let unknown = || SchemaError::Unknown(format!("the schema registry does not know {id}"));
+        let root = root.ok_or_else(unknown)?;
+        let (format, text) = (root.schema_type.unwrap_or_default(), root.schema);
+        let references = match root.references {
+            Some(direct) if format != Format::JsonSchema => {
+                self.references(id, direct, bytes_left).await?
+            }
+            _ => Vec::new(),
+        };
+        Ok(Source {
+            format,
+            text,
+            references,
+        })
+    }
+
+    /// Fetches each name once, depth first, so that a schema follows those that it refers to.
+    async fn references(
+        &mut self,
+        id: SchemaId,
+        direct: Vec<Reference>,
+        mut bytes_left: usize,
+    ) -> Result<Vec<(String, String)>, SchemaError> {
+        let mut done: Vec<(String, String)> = Vec::new();
+        let mut open: Vec<(String, String)> = Vec::new();
+        let mut pending = vec![direct.into_iter()];
+        while let Some(next) = pending.last_mut().map(Iterator::next) {
+            let Some(Reference {
+                name,
+                subject,
+                version,
+            }) = next
+            else {
+                pending.pop();
+                done.extend(open.pop());
+                continue;
+            };
+            if done.iter().any(|it| it.0 == name) {
+                continue;
+            }
+            if open.iter().any(|it| it.0 == name) {
+                return Err(invalid(id, "its references form a cycle"));
+            }
+            if done.len() + open.len() == MAX_REFERENCES {
+                return Err(invalid(
+                    id,
+                    &format!("it has over {MAX_REFERENCES} references"),
+                ));
+            }
+            let version = version.to_string();
+            let path = ["subjects", &subject, "versions", &version];
+            // Records outlive the versions that they were written with.
+            let found = self
+                .get(id, &path, Some("deleted=true"), &mut bytes_left)
+                .await?;
+            let found = found.ok_or_else(|| {
+                invalid(
+                    id,
+                    &format!("the registry lacks version {version} of {subject:.200}"),
+                )
+            })?;
+            open.push((name, found.schema));
+            pending.push(found.references.unwrap_or_default().into_iter());
+        }
+        Ok(done)
+    }
+
+    /// Asks each URL in turn until one is available.
+    async fn get(
+        &mut self,
+        id: SchemaId,
+        path: &[&str],
+        query: Option<&str>,
+        bytes_left: &mut usize,
+    ) -> Result<Option<Registered>, SchemaError> {
+        let mut failure = unavailable("has no URL");
+        for _ in 0..self.urls.len() {
+            let mut url = self.urls[0].clone();
+            if let Ok(mut segments) = url.path_segments_mut() {
+                segments.pop_if_empty().extend(path);
+            }
+            url.set_query(query);
+            match self.request(id, url, bytes_left).await {
+                Err(error @ SchemaError::Unavailable(_)) => failure = error,
+                answer => return answer,
+            }
+            self.urls.rotate_left(1);
+        }
+        Err(failure)
+    }
+
+    async fn request(
+        &self,
+        id: SchemaId,
+        url: Url,
+        bytes_left: &mut usize,
+    ) -> Result<Option<Registered>, SchemaError> {
+        let mut response = self.http.get(url).send().await.map_err(not_reached)?;
+        match response.status() {
+            StatusCode::OK => {}
+            StatusCode::NOT_FOUND => return Ok(None),
+            StatusCode::FORBIDDEN => return Err(invalid(id, "the registry denies access (403)")),
+            StatusCode::UNAUTHORIZED => return Err(unavailable("needs a valid login (401)")),
+            status if status.is_redirection() => {
+                return Err(unavailable(
+                    "answered with a redirect, which is not followed",
+                ));
+            }
+            status => return Err(unavailable(&format!("answered {status}"))),
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(not_reached)? {
+            if body.len() + chunk.len() > *bytes_left {
+                return Err(invalid(
+                    id,
+                    &format!("it is larger than {} MiB", MAX_BYTES >> 20),
+                ));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        *bytes_left -= body.len();
+        let why = "the registry's answer is not an Avro, Protobuf or JSON schema";
+        serde_json::from_slice(&body)
+            .map(Some)
+            .map_err(|_| invalid(id, why))
+    }
+}
+
+fn not_reached(error: reqwest::Error) -> SchemaError {
+    if error.is_timeout() {
+        return unavailable("did not answer in time");
+    }
+    let error = error.without_url();
+    let mut cause: &dyn Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    let why = tls::explain(&error).unwrap_or_else(|| cause.to_string());
+    unavailable(&format!("cannot be reached: {why}"))
+}
+
+fn unavailable(what: &str) -> SchemaError {
+    SchemaError::Unavailable(format!("the schema registry {what}"))
+}
+
+fn invalid(id: SchemaId, why: &str) -> SchemaError {
+    SchemaError::Invalid(format!("{id} cannot be used: {why}"))
+}
