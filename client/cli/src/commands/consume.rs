@@ -2,6 +2,7 @@
 //!
 //! Invariant: the records of a partition are printed in offset order.
 
+mod decode;
 mod group;
 mod tail;
 
@@ -15,9 +16,11 @@ use kuorum_client::{
     ClientError, Cluster, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, PositionReset,
     StartAt, TopicPartition,
 };
+use kuorum_schema::RegistryOptions;
 
+use self::decode::Decoding;
 use crate::failure::{Exit, Failure, STATUS_HINT};
-use crate::format::{Format, to_json};
+use crate::format::Format;
 use crate::key_values;
 use crate::output::{Output, note, stdout_closed, written};
 use crate::{Bootstrap, Global, time, waiting};
@@ -81,6 +84,8 @@ pub(crate) struct Consume {
     /// timestamp, %h headers, %K key length, %S value length. Escapes: \n, \t, \xNN
     #[arg(short, long, default_value = "%s\\n")]
     format: String,
+    #[command(flatten)]
+    decoding: Box<Decoding>,
     /// Skip the records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
@@ -111,7 +116,11 @@ impl Consume {
     }
 
     /// Reads records, and prints them with `format` instead of `--format`.
-    pub(crate) async fn run_with(self, format: Render<'_>, global: &Global) -> Result<(), Failure> {
+    pub(crate) async fn run_with(
+        mut self,
+        format: Render<'_>,
+        global: &Global,
+    ) -> Result<(), Failure> {
         let mut config = global.consumer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
         // If the user gave an explicit offset that is out of range, fail instead of silently
         // resetting to another offset.
@@ -125,7 +134,13 @@ impl Consume {
             config.set("isolation.level", "read_committed")?;
         }
         config.client.metadata_max_age = METADATA_MAX_AGE;
-        key_values::properties(&self.property, |name, value| config.set(name, value))?;
+        key_values::properties(&self.property, |name, value| {
+            match name.starts_with(RegistryOptions::PREFIX) {
+                true => self.decoding.set(name, value),
+                false => config.set(name, value).map_err(Failure::from),
+            }
+        })?;
+        self.decoding.open(global)?;
         if let Some(group) = &self.group {
             config.set("group.id", group)?;
         }
@@ -254,6 +269,19 @@ impl Consume {
         Ok(())
     }
 
+    async fn write_record(
+        &self,
+        record: &ConsumerRecord,
+        format: Render<'_>,
+        output: Output,
+        out: &mut Vec<u8>,
+    ) {
+        match output {
+            Output::Table => format(self.decoding.replace(record).await.as_ref(), out),
+            Output::Json => self.decoding.write_json(record, out).await,
+        }
+    }
+
     fn start(&self) -> Result<StartAt, Failure> {
         Ok(match (self.offset, &self.from_time) {
             (Some(offset), _) => StartAt::Offset(offset),
@@ -356,7 +384,8 @@ impl Consume {
                     continue;
                 }
                 *left -= 1;
-                write_record(&record, format, global.output, &mut out);
+                self.write_record(&record, format, global.output, &mut out)
+                    .await;
             }
             let mut stdout = io::stdout().lock();
             written(stdout.write_all(&out).and_then(|()| stdout.flush()))?;
@@ -382,16 +411,6 @@ async fn partitions_of(cluster: &Cluster, topic: &str, timeout: Duration) -> Res
         result => result?,
     };
     Ok(i32::try_from(known.partitions.len()).unwrap_or(i32::MAX))
-}
-
-fn write_record(record: &ConsumerRecord, format: Render<'_>, output: Output, out: &mut Vec<u8>) {
-    match output {
-        Output::Table => format(record, out),
-        Output::Json => {
-            out.extend_from_slice(to_json(record).to_string().as_bytes());
-            out.push(b'\n');
-        }
-    }
 }
 
 fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String {

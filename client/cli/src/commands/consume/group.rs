@@ -12,7 +12,7 @@ use kuorum_client::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{Consume, POLL_TIMEOUT, Render, describe_notice, names, partitions_of, write_record};
+use super::{Consume, POLL_TIMEOUT, Render, describe_notice, names, partitions_of};
 use crate::failure::{Failure, STATUS_HINT};
 use crate::output::{note, stdout_closed};
 use crate::{Global, waiting};
@@ -222,7 +222,7 @@ impl Consume {
                 progress.reported = Some(waits);
                 note(&without_partition(waits, consumer.trouble().as_deref()));
             }
-            if let Err(error) = self.write(&records, progress, format, global) {
+            if let Err(error) = self.write(&records, progress, format, global).await {
                 return match error.kind() {
                     ErrorKind::BrokenPipe => Ok(End::StdoutClosed),
                     _ => Err(error.into()),
@@ -233,7 +233,7 @@ impl Consume {
     }
 
     /// Prints records up to the remaining `--count`.
-    fn write(
+    async fn write(
         &self,
         records: &[ConsumerRecord],
         progress: &mut Progress,
@@ -245,18 +245,19 @@ impl Consume {
             .unwrap_or(usize::MAX)
             .min(records.len());
         let (wanted, others) = records.split_at(wanted);
+        // A signal may end the wait for a schema, when none of these records is printed yet.
+        progress.cut = Some(first_offsets(records));
         for record in wanted {
-            write_record(record, format, global.output, &mut out);
+            self.write_record(record, format, global.output, &mut out)
+                .await;
         }
+        progress.cut = None;
         let mut stdout = io::stdout().lock();
         stdout.write_all(&out)?;
         stdout.flush()?;
         progress.left -= wanted.len() as u64;
         if !others.is_empty() {
-            let mut next = BTreeMap::new();
-            for record in others.iter().rev() {
-                next.insert(place(record), record.offset);
-            }
+            let mut next = first_offsets(others);
             for record in wanted.iter().rev() {
                 next.entry(place(record)).or_insert(record.offset + 1);
             }
@@ -269,6 +270,14 @@ impl Consume {
 fn without_partition(waits: WaitReason, trouble: Option<&str>) -> String {
     let why = waits.why(trouble);
     format!("this member has no partition: {why}")
+}
+
+fn first_offsets(records: &[ConsumerRecord]) -> BTreeMap<TopicPartition, i64> {
+    let mut first = BTreeMap::new();
+    for record in records {
+        first.entry(place(record)).or_insert(record.offset);
+    }
+    first
 }
 
 fn place(record: &ConsumerRecord) -> TopicPartition {
