@@ -21,6 +21,7 @@ const ROUTES = [
   ['/topics/*', () => import('./views/topic.js')],
   ['/topics/*/records', () => import('./views/records.js')],
   ['/topics/*/partitions/*', () => import('./views/partition.js')],
+  ['/topics/*/partitions/*/records/*', () => import('./views/record.js')],
   ['/groups', () => import('./views/groups.js')],
   ['/groups/*', () => import('./views/group.js')],
   ['/transactions', () => import('./views/transactions.js')],

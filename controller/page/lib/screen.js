@@ -11,8 +11,18 @@ import { Source } from './source.js'
 let sources = []
 let isDrawQueued = false
 
-/** `draw` is set by the page's shell. A view that shows a moving time range sets `permalink` to the fixed range. */
-export const screen = { draw() {}, permalink: () => location.hash }
+/** What a view may replace for as long as it is open. */
+const DEFAULTS = {
+  /** A view that shows a moving time range gives the fixed range. */
+  permalink: () => location.hash,
+  /** What the footer says. */
+  age: () => ({ state: 'Live', at: freshness().at }),
+  /** Stops the view's own requests. */
+  close() {},
+}
+
+/** `draw` is set by the page's shell. */
+export const screen = { draw() {}, ...DEFAULTS }
 
 export function redraw() {
   if (isDrawQueued) return
@@ -52,7 +62,8 @@ export function remembered(draw) {
 
 export function closeView() {
   sources = []
-  screen.permalink = () => location.hash
+  screen.close()
+  Object.assign(screen, DEFAULTS)
 }
 
 export const pollSources = () => sources.forEach(source => source.poll())

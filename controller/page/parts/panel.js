@@ -87,7 +87,11 @@ export const prose = text => withCode(sentence(text))
  */
 export function loaded({ data, problem }, draw) {
   if (data !== undefined) return draw(data)
-  if (!problem) return loading()
+  return problem ? failed(problem) : loading()
+}
+
+/** @param {import('../lib/api.js').Problem} problem */
+export function failed(problem) {
   const title = { 403: 'You may not see this', 404: 'Not found' }[problem.status] ?? 'This could not be loaded'
   return empty(title, prose(problem.message))
 }

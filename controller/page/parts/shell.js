@@ -4,6 +4,7 @@ import { caller, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { clock, duration, sentence } from '../lib/format.js'
 import { freshness, screen } from '../lib/screen.js'
+import { copy } from './export.js'
 import { icon } from './icons.js'
 import { badge } from './panel.js'
 import { toast } from './toast.js'
@@ -34,16 +35,7 @@ function switchScheme() {
   localStorage.setItem('color-scheme', scheme.colorScheme)
 }
 
-export async function copyPermalink() {
-  const { href } = new URL(screen.permalink(), location.href)
-  try {
-    await navigator.clipboard.writeText(href)
-    toast('Link copied')
-  } catch {
-    // Browsers offer the clipboard only over HTTPS and on loopback.
-    prompt('Copy this link:', href)
-  }
-}
+export const copyPermalink = () => copy('Link', new URL(screen.permalink(), location.href).href)
 
 async function logOut() {
   try {
@@ -68,7 +60,8 @@ function outage({ at, problem }) {
 /** @param {string} route @param {import('../lib/dom.js').Child} view */
 export function shell(route, view) {
   const { session } = caller
-  const { at, stale } = freshness()
+  const { stale } = freshness()
+  const { state, at } = screen.age()
   const section = `/${route.split('/')[1] ?? ''}`
   return h(
     'div.shell',
@@ -85,7 +78,11 @@ export function shell(route, view) {
       ),
       h(
         'div.status',
-        h('p.age', { class: stale && 'stale' }, stale ? 'Not up to date' : at ? `Live, as of ${clock(at)}` : 'Live'),
+        h(
+          'p.age',
+          { class: stale ? 'stale' : state !== 'Live' && 'still' },
+          stale ? 'Not up to date' : at ? `${state}, as of ${clock(at)}` : state,
+        ),
         session?.read_only && badge('info', 'Read-only'),
         session && h('p.user', session.mechanism === 'none' ? 'No login required' : session.principal),
         h(

@@ -1,109 +1,143 @@
-// `#/topics/NAME/records`: the newest records, or those from an offset, from a time or with a key.
+// `#/topics/NAME/records`: the newest records, a search, or a live tail.
 //
-// Reads of records are audited and can scan much of a log, so they are repeated only on request.
+// Reads of records are audited and can scan much of a log, so only a tail repeats them by itself.
 
-import { get, path } from '../lib/api.js'
+import { caller, path, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { clock, counted, day } from '../lib/format.js'
-import { chosen, chosenNumber, link, linkWith } from '../lib/route.js'
-import { redraw, refresh, watch } from '../lib/screen.js'
-import { field, selectField, valueOf, valuesOf } from '../parts/fields.js'
-import { card, empty, loaded, notice } from '../parts/panel.js'
+import { RecordSearch } from '../lib/record-search.js'
+import { chosen, currentRoute, link, linkWith } from '../lib/route.js'
+import { redraw, screen, watch } from '../lib/screen.js'
+import { action } from '../parts/dialog.js'
+import { icon } from '../parts/icons.js'
+import { card, empty, failed, loading } from '../parts/panel.js'
+import { produce, resend } from '../parts/produce.js'
+import { chosenMatch, chosenQuery, isOldestFirst, recordForm } from '../parts/record-form.js'
 import { recordList } from '../parts/record-list.js'
+import { omissions, runButton, searchNotes, searchStatus, tailState, tailStatus } from '../parts/search-status.js'
+import { copyPermalink } from '../parts/shell.js'
 import { topicHeading } from '../parts/topic-heading.js'
 
-const SEARCHES = ['offset', 'timestamp', 'key']
+/** @param {string} topic */
+async function mayWrite(topic) {
+  // The request needs the session's CSRF token.
+  if (!caller.session) return false
+  /** @type {Api.AclDecision} */
+  const { allowed, enforced } = await send('POST', '/acls/check', {
+    resource_type: 'TOPIC',
+    resource_name: topic,
+    operation: 'WRITE',
+  })
+  return allowed || !enforced
+}
 
-const query = () => Object.fromEntries(['partition', 'page_token', ...SEARCHES].map(name => [name, chosen(name)]))
+const isFiltered = () => Boolean(chosenMatch()) || ['from_timestamp', 'to_timestamp'].some(chosen)
 
-/** @param {string} by */
-function searchField(by) {
-  const at = chosenNumber('timestamp')
-  if (by === 'offset') return field('Offset', by, { type: 'number', min: 0, required: true, value: chosen(by) })
-  if (by === 'key') return field('Key', by, { required: true, value: chosen(by) })
-  return (
-    by === 'timestamp' &&
-    field('Time', by, { type: 'datetime-local', step: 1, required: true, value: at && `${day(at)}T${clock(at)}` })
+/**
+ * Partitions are searched at different speeds, so their matches arrive out of order.
+ * @param {RecordSearch} search
+ */
+function ordered({ items, isTail }) {
+  if (isTail || !isFiltered() || items.every(({ partition }) => partition === items[0].partition)) return items
+  const direction = isOldestFirst() ? 1 : -1
+  return items.toSorted((a, b) => direction * (a.timestamp - b.timestamp))
+}
+
+/** @param {RecordSearch} search */
+function nothingFound(search) {
+  if (!search.at) return search.isRunning && !search.problem && loading()
+  if (!search.isFinished) return empty('Nothing found so far')
+  return empty(
+    omissions(search).length ? 'Nothing found in what could be searched' : 'No records found',
+    chosen('search').includes('": ') && 'JSON is searched without its indentation. Try it without the space after ":".',
   )
 }
 
 /** @param {string} name */
 export default function records(name) {
   const route = path`/topics/${name}/records`
-  /** @type {import('../lib/source.js').Source<Api.TopicRecords>} */
-  const page = watch(() => get(route, query()), {
+  const writable = watch(() => mayWrite(name), {
     everyMs: Infinity,
     onEvents: false,
-    key: () => JSON.stringify(query()),
+    key: () => caller.session?.principal ?? '',
   })
-  let by = SEARCHES.find(chosen) ?? ''
+  /** @type {RecordSearch} */
+  let search
+  let searched = ''
+  /** @type {import('../lib/dom.js').Child} */
+  let outcome = null
 
-  /** @param {SubmitEvent} event */
-  function onsubmit(event) {
-    event.preventDefault()
-    const { partition, offset, timestamp, key } = valuesOf(/** @type {HTMLFormElement} */ (event.target))
-    location.hash = link(route, { partition, offset, key, timestamp: timestamp && new Date(timestamp).getTime() })
-    refresh()
+  function restart() {
+    const isTail = Boolean(chosen('tail'))
+    search?.stop()
+    search = new RecordSearch(route, chosenQuery(isTail), isTail, redraw)
+    searched = location.hash
+    search.start()
   }
 
-  /** @param {Event} event */
-  function onchange(event) {
-    by = valueOf(event)
+  /** @param {import('../lib/api.js').Query} query */
+  function submit(query) {
+    location.hash = link(route, query)
+    restart()
+  }
+
+  /** @type {import('../parts/produce.js').Report} */
+  function report(next) {
+    outcome = next
     redraw()
   }
 
-  const form = () =>
-    h(
-      'form.search',
-      { onsubmit },
-      selectField(
-        'Show',
-        'by',
-        [
-          ['', 'Newest'],
-          ['offset', 'From an offset'],
-          ['timestamp', 'From a time'],
-          ['key', 'With a key'],
-        ],
-        { value: by, onchange },
-      ),
-      searchField(by),
-      field('Partition', 'partition', {
-        type: 'number',
-        min: 0,
-        placeholder: 'All',
-        required: by === 'offset',
-        value: chosen('partition'),
-      }),
-      h('button.primary', by ? 'Search' : 'Refresh'),
-    )
+  const list = recordList({
+    topic: name,
+    actions: record => action('Resend', () => resend(name, record, report)),
+    // New rows would push an open one out of sight.
+    opened: () => search.isTail && search.stop(),
+  })
 
-  return () => [
-    topicHeading(name, 'records', ![403, 404].includes(page.problem?.status ?? 0)),
-    card(
-      'Records',
-      form(),
-      loaded(page, ({ items, next_page_token, scanned_records, skipped_batches, missing_partitions = [] }) => [
-        missing_partitions.length > 0 &&
-          notice('warn', `These partitions could not be read: ${missing_partitions.join(', ')}.`),
-        skipped_batches > 0 &&
-          notice('warn', `Batches left out because they are damaged or too large: ${skipped_batches}.`),
-        items.length
-          ? recordList(items)
-          : empty(
-              next_page_token ? 'Nothing found so far' : 'No records found',
-              `${counted(scanned_records, 'record')} searched.`,
-            ),
-        next_page_token &&
-          h(
-            'p.footnote',
-            h(
-              'a.button',
-              { href: linkWith({ page_token: next_page_token }) },
-              chosen('key') ? 'Search further' : 'Next page',
-            ),
-          ),
-      ]),
+  const readActions = () => [
+    h(
+      'a.button',
+      { href: linkWith({ tail: search.isTail ? null : 1 }) },
+      search.isTail ? 'End live tail' : 'Live tail',
     ),
+    !search.isTail && h('button', { onclick: restart }, 'Refresh'),
+    h('button', { onclick: copyPermalink }, icon('link'), 'Permalink'),
   ]
+
+  function results() {
+    const { isTail, isFinished, problem, items } = search
+    const hasMore = !isTail && !isFinished && (items.length > 0 || !isFiltered())
+    return [
+      recordForm(submit),
+      isTail ? tailStatus(search, restart) : isFiltered() && searchStatus(search),
+      h('div.search-notes', searchNotes(search)),
+      items.length ? list(ordered(search)) : nothingFound(search),
+      hasMore && h('p.footnote', runButton(search, 'Stop loading', problem ? 'Try again' : 'Show more')),
+    ]
+  }
+
+  restart()
+  const openRoute = currentRoute().route
+  screen.close = () => search.stop()
+  screen.age = () => ({ state: search.isTail ? tailState(search) : 'Snapshot', at: search.at })
+
+  return () => {
+    // A draw can come between a change of the address and the closing of this view.
+    if (searched !== location.hash && currentRoute().route === openRoute) restart()
+    const { problem } = search
+    // If only the partition is unknown, the form stays so that it can be corrected.
+    const isUnknown = problem?.status === 404 && !chosen('partition')
+    const refusal = (problem?.status === 403 || isUnknown) && problem
+    const mayProduce = writable.data && !isUnknown
+    return [
+      topicHeading(name, 'records', Boolean(!refusal || mayProduce)),
+      outcome,
+      card(
+        {
+          title: 'Records',
+          actions: [!refusal && readActions(), mayProduce && action('Produce', () => produce(name, report))],
+        },
+        refusal ? failed(refusal) : results(),
+      ),
+    ]
+  }
 }

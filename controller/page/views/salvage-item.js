@@ -82,6 +82,7 @@ export default function salvageItem(id) {
     },
     { everyMs: Infinity, onEvents: false, key: () => chosen('page_token') },
   )
+  const list = recordList()
 
   return () => {
     const item = detail.data
@@ -139,7 +140,7 @@ export default function salvageItem(id) {
         'Records',
         loaded(page, ({ items, next_page_token }) => [
           items.length
-            ? recordList(items.map(record => ({ ...record, partition: item.partition })))
+            ? list(items.map(record => ({ ...record, partition: item.partition })))
             : empty('No records to replay'),
           next_page_token &&
             h('p.footnote', h('a.button', { href: linkWith({ page_token: next_page_token }) }, 'Next page')),
