@@ -119,6 +119,39 @@ test('a user without rights sees nothing of a topic', async () => {
   assert.deepEqual(page.faults, [])
 })
 
+test('searching needs Read, and producing and resending need Write', async () => {
+  await cluster.api('POST', '/topics', { name: 'inbox', partitions: 1 })
+  await allow('TOPIC', 'inbox', 'WRITE')
+  const page = await newPage(browser, cluster.admins[0])
+  const dialog = page.getByRole('dialog')
+  await page.goto('/')
+  await logIn(page, 'alice', PASSWORD)
+  await button(page, 'Log out').waitFor()
+  for (const [topic, text, searches, produces] of [
+    ['salaries', 'You may not see this', 0, 0],
+    ['inbox', /^Produce$/, 0, 1],
+    ['stock', 'a record of stock', 1, 0],
+  ]) {
+    await Promise.all([page.waitForResponse(/acls\/check/), visit(page, `/topics/${topic}/records?search=record`)])
+    await shows(page, text)
+    await settled(page)
+    assert.equal(await page.getByRole('searchbox').count(), searches, topic)
+    assert.equal(await button(page, 'Produce').count(), produces, topic)
+  }
+  await page.locator('.record summary').click()
+  await button(page, 'Resend').click()
+  await dialog.getByLabel('To topic').fill('stock')
+  await shows(dialog.getByRole('alert'), /write/i)
+  assert.ok(await button(dialog, 'Resend').isDisabled())
+  await dialog.getByLabel('To topic').fill('inbox')
+  await button(dialog, 'Resend').click()
+  await page.getByRole('link', { name: 'Show the record' }).click()
+  await shows(page, 'You may not see this')
+  assert.equal((await cluster.api('GET', '/topics/inbox/records')).items[0].value.text, 'a record of stock')
+  assert.deepEqual(page.faults, [])
+  await page.close()
+})
+
 test('a killed leader appears, and a group is reset', async () => {
   const writer = await cluster.load('stock', 200)
   const { leader } = await cluster.api('GET', '/topics/stock/partitions/0')
@@ -153,5 +186,8 @@ test('a restart ends the session, and a read-only controller offers no changes',
   await logIn(admin, 'admin', cluster.password)
   await shows(admin, /^Read-only$/)
   assert.ok(await button(admin, 'Delete topic').isDisabled())
+  await visit(admin, '/topics/salaries/records')
+  await admin.locator('.record summary').click()
+  for (const name of ['Produce', 'Resend']) assert.ok(await button(admin, name).isDisabled(), name)
   assert.deepEqual(admin.faults, [])
 })
