@@ -66,7 +66,12 @@ pub async fn run(
         }
     };
     let checkpoints = async {
+        // Only a checkpoint lets recovery notice missing records, so a broker that keeps crashing
+        // must write one as soon as it may.
+        let mut poll = every(TICK);
+        while !replicas.log_dirs().is_settled() && next(&mut poll, &stop).await {}
         let mut checkpoints = every(intervals.checkpoints);
+        checkpoints.reset_immediately();
         while next(&mut checkpoints, &stop).await {
             let replicas = Arc::clone(&replicas);
             blocking(move || {

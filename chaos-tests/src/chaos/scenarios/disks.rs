@@ -174,7 +174,9 @@ pub(super) const TORN_TAIL_AND_BIT_FLIPS: Scenario = Scenario {
     fails_without: &[Mutation::DamageGoesUntold, Mutation::TornTailStays],
     checkers: &["replicas-identical", "acked-is-read", "offset-immutable"],
     needs: NOTHING,
-    set: QUICK,
+    // Only the checkpoint after a restart can then show that segments are missing.
+    set: "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000 \
+          replica.high.watermark.checkpoint.interval.ms=600000",
     run: |lab| Box::pin(torn_tail_and_bit_flips(lab)),
 };
 
