@@ -11,7 +11,7 @@ use uuid::Uuid;
 use self::types::{Type, Types};
 use crate::input::{Input, deeper};
 use crate::json::{Json, Written};
-use crate::time::{Date, SECOND_NANOS, Time, Timestamp};
+use crate::time::{SECOND_NANOS, Time, Timestamp, date};
 
 #[derive(Debug)]
 pub(crate) struct Avro {
@@ -96,7 +96,7 @@ impl<'a> Reader<'a> {
             Type::BigDecimal => big_decimal(Input(self.bytes(None)?), json),
             Type::Uuid => json.quoted(Uuid::from_bytes(self.input.array()?)),
             Type::Duration => self.duration(json),
-            Type::Date => self.time(1, json, |days, _| Date::new(days)),
+            Type::Date => self.time(1, json, |days, _| date(days)),
             Type::Time(per_second) => self.time(*per_second, json, Time::new),
             Type::Timestamp(per_second, zone) => self.time(*per_second, json, |seconds, nanos| {
                 Timestamp::new(seconds, nanos, zone)

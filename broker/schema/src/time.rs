@@ -1,35 +1,18 @@
-//! Dates and times in ISO 8601. A search formats millions, and `jiff` is built unoptimised.
+//! Dates and times in ISO 8601, with as many decimal places as Protobuf's JSON has.
 
 use std::fmt::{self, Display, Formatter};
+
+use jiff::SignedDuration;
+use jiff::civil::Date;
 
 pub(crate) const SECOND_NANOS: i64 = 1_000_000_000;
 const DAY_SECONDS: i64 = 86_400;
 
-/// Days since 1970, within the years 1 to 9999.
-#[derive(Debug)]
-pub(crate) struct Date(i64);
-
-impl Date {
-    pub(crate) fn new(days: i64) -> Option<Self> {
-        (-719_162..=2_932_896).contains(&days).then_some(Self(days))
-    }
-}
-
-impl Display for Date {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        // Counted from March of the year 0, a leap day is the last of its year and of its century.
-        let quarter_days = 4 * (self.0 + 719_468) + 3;
-        let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
-        let (year, day) = (100 * century + in_century / 1461, in_century % 1461 / 4);
-        // From March on, every five months have 153 days.
-        let (months, day) = ((5 * day + 2) / 153 + 2, (5 * day + 2) % 153 / 5 + 1);
-        write!(
-            f,
-            "{:04}-{:02}-{day:02}",
-            year + months / 12,
-            months % 12 + 1
-        )
-    }
+/// Converts days since 1970, within the years 1 to 9999.
+pub(crate) fn date(days: i64) -> Option<Date> {
+    let since = SignedDuration::from_secs(days.checked_mul(DAY_SECONDS)?);
+    let date = Date::constant(1970, 1, 1).checked_add(since).ok()?;
+    (date.year() > 0).then_some(date)
 }
 
 /// A time of day.
@@ -65,7 +48,7 @@ pub(crate) struct Timestamp(Date, Time, &'static str);
 
 impl Timestamp {
     pub(crate) fn new(seconds: i64, nanos: i64, zone: &'static str) -> Option<Self> {
-        let date = Date::new(seconds.div_euclid(DAY_SECONDS))?;
+        let date = date(seconds.div_euclid(DAY_SECONDS))?;
         let time = Time::new(seconds.rem_euclid(DAY_SECONDS), nanos)?;
         Some(Self(date, time, zone))
     }

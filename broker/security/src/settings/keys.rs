@@ -151,6 +151,8 @@ pub fn is_secret_key(key: &str) -> bool {
         ".passphrase",
         ".private.key.pem",
         ".access.key.id",
+        ".auth.user.info",
+        ".auth.token",
         ".secret.access.key",
     ];
     endings.iter().any(|ending| key.ends_with(ending))

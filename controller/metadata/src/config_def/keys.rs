@@ -4,7 +4,6 @@
 use std::sync::LazyLock;
 
 use kuorum_security::Mechanism;
-use kuorum_security::settings::is_secret_key;
 
 use super::broker::BrokerConfig;
 use super::controller::ControllerConfig;
@@ -92,11 +91,6 @@ pub fn loggable_value<'a>(name: &str, value: &'a str) -> &'a str {
         true => value,
         false => "[hidden]",
     }
-}
-
-/// Whether a node's or a client's setting is a secret. The name may have a listener prefix.
-pub fn is_secret(name: &str) -> bool {
-    is_secret_key(name) || file_key(name).is_some_and(ConfigKey::is_sensitive)
 }
 
 /// Returns the definition of a key used in config files or as a cluster default.

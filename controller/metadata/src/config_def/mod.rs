@@ -37,7 +37,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
 pub(crate) use keys::why_not_dynamic;
 pub use keys::{
-    broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys, is_secret,
+    broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys,
     loggable_value, nearest, topic_key, topic_keys, unknown_key,
 };
 pub use listeners::{CLIENT, INTERNAL, ListenerConfig};

@@ -12,7 +12,6 @@ pub use kuorum_security::settings::External;
 use kuorum_security::{Secret, SecretBytes, settings};
 
 use super::error::{ConfigError, ConfigErrors};
-use super::keys::is_secret;
 use super::properties::RawConfig;
 
 /// A callback that reads an [`External`]: a file or environment variable that the config file
@@ -112,7 +111,7 @@ impl<'a> Providers<'a> {
         let remove =
             |name: &str, _: Option<&str>, _: &str| Ok(self.names.get(name).map(|_| String::new()));
         let rest = Secret::new(settings::substitute(value, &remove)?);
-        if !is_secret(key) || !settings::has_variable(rest.expose()) {
+        if !settings::is_secret_key(key) || !settings::has_variable(rest.expose()) {
             return Ok(());
         }
         let names = Vec::from_iter(self.names.keys().copied()).join(", ");

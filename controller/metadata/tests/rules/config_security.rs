@@ -464,15 +464,10 @@ fn secrets_come_from_config_providers() {
 
 #[test]
 fn the_table_and_the_security_crate_agree_on_secrets() {
-    // The security crate knows only the logins to Kafka and to the archive.
-    let of_registry = [
-        "schema.registry.basic.auth.user.info",
-        "schema.registry.bearer.auth.token",
-    ];
     for key in file_keys() {
         assert_eq!(
             key.is_sensitive(),
-            settings::is_secret_key(key.name) || of_registry.contains(&key.name),
+            settings::is_secret_key(key.name),
             "{}",
             key.name
         );

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use kuorum_metadata::config_def::is_secret;
 use kuorum_metadata::control::command::NewTopic;
 use kuorum_metadata::rpc::is_cluster_id;
+use kuorum_security::settings::is_secret_key;
 
 use super::addresses::Host;
 use super::draft::{Draft, ROLES, VOTERS, join_problems};
@@ -75,7 +75,7 @@ pub(super) fn apply(
         if kafka::admit(draft, name, &key) {
             // Do not check these values for stray quotes and spaces. `KAFKA_OPTS` is split at
             // spaces anyway, and a password may begin with any character.
-            let is_free_text = name == "KAFKA_OPTS" || is_secret(&key);
+            let is_free_text = name == "KAFKA_OPTS" || is_secret_key(&key);
             let checked = check_spelling(name, if is_free_text { "" } else { value });
             problems.extend(checked.err().map(|error| error.to_string()));
             draft.raw.set(&key, translated);
