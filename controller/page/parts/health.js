@@ -7,6 +7,12 @@ import { loaded, prose } from './panel.js'
 
 const SAMPLES = 5
 
+/**
+ * Such names get the whole width, below the cause and the fix.
+ * @param {Api.HealthReason} reason
+ */
+const hasLongNames = ({ sample }) => sample.some(name => name.length > 48)
+
 /** @param {{count: number, sample: string[]}} affected */
 const sample = ({ count, sample }) =>
   sample.length > 0 &&
@@ -23,9 +29,14 @@ export const reasonList = reasons =>
     reasons.map(reason =>
       h(
         'li',
-        h('div', h('h3', words(reason.code), h('span.count', number(reason.count))), sample(reason)),
+        h(
+          'div',
+          h('h3', words(reason.code), h('span.count', number(reason.count))),
+          !hasLongNames(reason) && sample(reason),
+        ),
         h('p', h('b', 'Cause'), prose(reason.cause)),
         h('p', h('b', 'Fix'), prose(reason.cure)),
+        hasLongNames(reason) && sample(reason),
       ),
     ),
   )

@@ -1,6 +1,6 @@
 // A sortable table. A long one draws only the rows in sight, so that thousands of rows scroll smoothly.
 
-import { h, patch } from '../lib/dom.js'
+import { Tag, h, patch } from '../lib/dom.js'
 import { choose, chosen } from '../lib/route.js'
 
 /** @import { Child } from '../lib/dom.js' */
@@ -18,6 +18,8 @@ const LONG_ROWS = 100
 /** These two match `.long` in page.css. */
 const [ROW_HEIGHT, LONG_HEIGHT] = [40, 640]
 const SPARE_ROWS = 8
+/** A cell with more characters than this wraps. */
+const ONE_LINE = 32
 const collator = new Intl.Collator('en', { numeric: true })
 
 /**
@@ -43,6 +45,25 @@ function sorted(rows, { sort }, isReversed = false) {
     return isReversed ? -order : order
   })
   return keyed.map(({ row }) => row)
+}
+
+/** @param {Child} child @returns {string} */
+const textOf = child =>
+  Array.isArray(child)
+    ? child.map(textOf).join('')
+    : child instanceof Tag
+      ? textOf(child.children)
+      : String(child === false ? '' : (child ?? ''))
+
+/**
+ * Long names wrap, because they often differ only at their end. A long table has room for two lines.
+ * @param {Child} content @param {Column<unknown>['kind']} kind @param {boolean} isLong
+ */
+function bodyCell(content, kind, isLong) {
+  const text = textOf(content)
+  if (text.length <= ONE_LINE || kind === 'actions') return h('td', { class: kind }, content)
+  const minWidth = `${Math.min(isLong ? 80 : 27, 4 + text.length / 2)}ch`
+  return h('td.wrapped', { class: kind }, h('div', { title: isLong && text, style: { minWidth } }, content))
 }
 
 class DataTable extends HTMLElement {
@@ -87,7 +108,7 @@ class DataTable extends HTMLElement {
       (this.#drawn[index] ??= h(
         'tr',
         { key: index, 'aria-rowindex': index + 2 },
-        columns.map(({ cell, kind }) => h('td', { class: kind }, cell(rows[index]))),
+        columns.map(({ cell, kind }) => bodyCell(cell(rows[index]), kind, isLong)),
       ))
     this.classList.toggle('long', isLong)
     const head = h(

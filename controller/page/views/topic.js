@@ -2,7 +2,7 @@
 
 import { get, list, path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, compact, moment, number, plainCause, words } from '../lib/format.js'
+import { UNKNOWN, bytes, compact, counted, moment, number, plainCause, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { brokerLink, groupColumns, largest, meter, topicState } from '../parts/cells.js'
 import { mirrorLink } from '../parts/mirror-state.js'
@@ -168,7 +168,7 @@ export default function topic(name) {
         ),
       tiles([
         ['State', topicState(data)],
-        ['Partitions', number(data.partitions), `× ${data.replication_factor} replicas`],
+        ['Partitions', number(data.partitions), `× ${counted(data.replication_factor, 'replica')}`],
         ['Records', ...recordCount(partitions.data?.items ?? [])],
         ['Size', bytes(size?.log_bytes), size && `${bytes(size.bytes)} with replicas`],
         ['Writes', compact(throughput.latest('records_in')), 'records/s'],
