@@ -52,7 +52,7 @@ export function rateArea({ from, step, values, format = compact }, axis, top, bo
     .filter(({ at }) => at + step > axis.from && at < axis.to)
   const known = points.flatMap(({ value }) => value ?? []).sort((a, b) => b - a)
   // The burst after a pause must not flatten everything else, so the highest few values may be cut off.
-  const typical = known[Math.floor(known.length / 20)] ?? 0
+  const typical = known[Math.floor(known.filter(Boolean).length / 20)] ?? 0
   const ceiling = roundedUp(Math.max(2, typical ? Math.min(known[0], 2 * typical) : (known[0] ?? 0)))
   const y = (/** @type {number} */ value) => (bottom - (bottom - top) * Math.min(1, value / ceiling)).toFixed(1)
 
