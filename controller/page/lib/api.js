@@ -60,6 +60,7 @@ export async function send(method, route, body, query) {
   const headers = new Headers({ 'x-requested-with': 'fetch' })
   if (body !== undefined) headers.set('content-type', 'application/json')
   if (method !== 'GET' && caller.session?.csrf_token) headers.set('x-kuorum-csrf', caller.session.csrf_token)
+  const { session } = caller
   let response, text
   try {
     const signal = AbortSignal.timeout(DEADLINE_MS)
@@ -75,7 +76,8 @@ export async function send(method, route, body, query) {
   // A proxy in front of the controller may answer with a page of its own.
   const answer = text && response.headers.get('content-type')?.includes('json') ? JSON.parse(text) : null
   if (response.ok) return answer
-  if (response.status === 401 && route !== '/session') caller.expired()
+  // A request that was sent before the login says nothing about the new session.
+  if (response.status === 401 && route !== '/session' && session === caller.session) caller.expired()
   throw new Problem(response.status, answer?.code ?? '', answer?.detail ?? `The response was HTTP ${response.status}.`)
 }
 
