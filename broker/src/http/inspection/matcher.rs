@@ -109,39 +109,55 @@ fn verdict(
 }
 
 struct Substring {
-    finder: Finder<'static>,
+    /// One for each spelling, the longest last.
+    finders: Vec<Finder<'static>>,
     ignores_case: bool,
     lowered: Vec<u8>,
 }
 
 impl Substring {
-    fn new(wanted: &[u8], ignores_case: bool) -> Self {
-        let ignores_case = ignores_case && wanted.iter().any(u8::is_ascii_alphabetic);
-        let mut wanted = wanted.to_vec();
-        if ignores_case {
-            wanted.make_ascii_lowercase();
+    /// Text is also found in another ASCII case, and with JSON's `\u` escapes.
+    fn new(wanted: &[u8], is_text: bool) -> Self {
+        let mut spellings = vec![wanted.to_vec()];
+        if is_text {
+            spellings[0].make_ascii_lowercase();
+            let text = str::from_utf8(&spellings[0]).ok();
+            let escaped = text.filter(|it| !it.is_ascii()).map(escape_non_ascii);
+            spellings.extend(escaped);
         }
+        let finders = spellings.iter().map(|it| Finder::new(it).into_owned());
         Self {
-            finder: Finder::new(&wanted).into_owned(),
-            ignores_case,
+            finders: finders.collect(),
+            ignores_case: is_text && spellings.iter().flatten().any(u8::is_ascii_alphabetic),
             lowered: Vec::new(),
         }
     }
 
     fn is_in(&mut self, bytes: &[u8]) -> bool {
+        let finders = &self.finders;
+        let is_found = |bytes: &[u8]| finders.iter().any(|it| it.find(bytes).is_some());
         if !self.ignores_case {
-            return self.finder.find(bytes).is_some();
+            return is_found(bytes);
         }
         // Blocks overlap, so that a match across a boundary is found.
-        let length = BLOCK_BYTES + self.finder.needle().len();
+        let length = BLOCK_BYTES + finders.last().map_or(0, |it| it.needle().len());
         (0..bytes.len()).step_by(BLOCK_BYTES).any(|start| {
             let block = &bytes[start..bytes.len().min(start + length)];
             self.lowered.clear();
             self.lowered
                 .extend(block.iter().map(u8::to_ascii_lowercase));
-            self.finder.find(&self.lowered).is_some()
+            is_found(&self.lowered)
         })
     }
+}
+
+/// Python, PHP and .NET write JSON this way by default.
+fn escape_non_ascii(text: &str) -> Vec<u8> {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => vec![byte],
+        _ => format!("\\u{unit:04x}").into_bytes(),
+    };
+    text.encode_utf16().flat_map(escape).collect()
 }
 
 #[cfg(test)]
@@ -149,17 +165,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ascii_case_is_ignored_wherever_the_text_lies() {
-        for (wanted, ignores_case, text, expected) in [
+    fn only_ascii_case_and_escapes_are_ignored_wherever_the_text_lies() {
+        for (wanted, is_text, text, expected) in [
             ("Pay-47", true, "pAY-47", true),
             ("Pay-47", false, "pAY-47", false),
             ("Pay-47", false, "Pay-47", true),
             ("Pay-47", true, "Pay-4", false),
             ("café", true, "CAFé", true),
             ("café", true, "CAFÉ", false),
+            ("Café", true, r"caf\u00E9", true),
+            ("café", false, r"caf\u00e9", false),
+            ("台北", true, r"\u53f0\u5317", true),
+            ("😀", true, r"\ud83d\ude00", true),
             ("a.[", true, "ab{", false),
         ] {
-            let mut search = Substring::new(wanted.as_bytes(), ignores_case);
+            let mut search = Substring::new(wanted.as_bytes(), is_text);
             for before in (BLOCK_BYTES - 8..BLOCK_BYTES + 2).chain([0]) {
                 let bytes = " ".repeat(before) + text;
                 assert_eq!(search.is_in(bytes.as_bytes()), expected, "{text} {before}");
