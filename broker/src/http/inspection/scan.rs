@@ -148,7 +148,7 @@ impl<'a> Scan<'a> {
             request,
             detail,
             worker: &scanner.worker,
-            schemas: SchemaSource::new(scanner.registry.as_ref()),
+            schemas: SchemaSource::new(scanner.registry.as_ref(), is_search(request)),
             budget: Budget {
                 scanned_bytes: SCAN_BYTES / shares as u64,
                 worker_time: WORKER_TIME / shares as u32,
@@ -304,10 +304,14 @@ impl<'a> Scan<'a> {
     /// Whether a partition must stop. A list needs records of every partition to put them in order,
     /// but a search can leave some partitions to the next page.
     fn is_over(&self, has_moved: bool) -> bool {
-        let is_search = self.request.key.is_some() || self.request.filter.search.is_some();
-        let may_stop = has_moved || (is_search && self.has_progress.load(Ordering::Relaxed));
+        let may_stop =
+            has_moved || (is_search(self.request) && self.has_progress.load(Ordering::Relaxed));
         may_stop && Instant::now() >= self.page_end
     }
+}
+
+fn is_search(request: &RecordScan) -> bool {
+    request.key.is_some() || request.filter.search.is_some()
 }
 
 /// Returns the offsets up to `wanted.end` that a read at `wanted.start` accounts for, and their

@@ -14,7 +14,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::stored::StoredRecord;
 
-const SCHEMA_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a schema. A search waits longer, because it misses matches without one.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits on the lookups for the keys, or the values, of one partition in one request. Binary data
 /// can look like a different id in every record.
 const MAX_LOOKUPS: usize = 256;
@@ -30,14 +32,20 @@ type Lookup = Result<Arc<Schema>, String>;
 /// Fetches the schemas of one request.
 pub(super) struct SchemaSource<'a> {
     registry: Option<&'a Result<Registry, String>>,
+    timeout: Duration,
     /// Set so that the request waits only once for a registry that hangs.
     has_timed_out: AtomicBool,
 }
 
 impl<'a> SchemaSource<'a> {
-    pub(super) fn new(registry: Option<&'a Result<Registry, String>>) -> Self {
+    pub(super) fn new(registry: Option<&'a Result<Registry, String>>, is_search: bool) -> Self {
         Self {
             registry,
+            timeout: if is_search {
+                SEARCH_TIMEOUT
+            } else {
+                LIST_TIMEOUT
+            },
             has_timed_out: AtomicBool::new(false),
         }
     }
@@ -57,7 +65,7 @@ impl<'a> SchemaSource<'a> {
         if !self.has_timed_out.load(Ordering::Relaxed) {
             // The fetch outlives the wait, so that a later request finds its result cached.
             let lookup = Box::pin(registry.schema(id));
-            let deadline = deadline.min(Instant::now() + SCHEMA_TIMEOUT);
+            let deadline = deadline.min(Instant::now() + self.timeout);
             if let Ok(found) = timeout_at(deadline, lookup).await {
                 return found.map_err(|error| error.to_string());
             }

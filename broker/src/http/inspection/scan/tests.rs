@@ -205,6 +205,25 @@ async fn a_search_looks_in_every_part_and_counts_what_it_cannot_decode() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_search_waits_longer_for_a_schema_than_a_list_but_only_once() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let get = |name: &str| (name == RegistryOptions::URL).then(|| url.clone());
+    let options = RegistryOptions::parse(&get).unwrap();
+    let (id, _) = kuorum_schema::schema_ref(b"\0\0\0\0\x01", false, [("", None)]).unwrap();
+    for (text, seconds) in [("", 1), ("hit", 3)] {
+        let (scanner, request) = (Scanner::new(options.as_ref()), search(text));
+        let scan = Scan::new(&scanner, &request, Detail::Preview);
+        let began = Instant::now();
+        for _ in 0..2 {
+            let reason = scan.schemas.fetch(id, scan.deadline).await.unwrap_err();
+            assert!(reason.contains("in time"), "{reason}");
+        }
+        assert_eq!(began.elapsed().as_secs(), seconds, "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_search_passes_over_a_failing_archive_and_it_says_so() {
     let log = [0..6, 6..7, 7..8].map(|offsets| batch(offsets, false));
     let scanner = Scanner::new(None);
