@@ -1,9 +1,11 @@
 //! `POST /topics/{t}/records`: produces a record, or resends a stored one.
 //!
-//! Invariant: a request sends at most one Produce request. If it fails and the record may have been
-//! written, the response is 504.
+//! Invariant: a record is sent again only if the leader did not know the topic. If it may have been
+//! written by a request that failed, the response is 504.
 
 mod contents;
+
+use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
@@ -30,6 +32,8 @@ use contents::Contents;
 
 /// Brokers know this as the client id of a node.
 const CLIENT_ID: &str = "kuorum-admin-produce";
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRIES: u32 = 20;
 
 #[derive(Clone, Copy, Debug)]
 struct Destination {
@@ -167,9 +171,20 @@ async fn write(
         let why = format!("{leader} cannot be reached ({why})");
         failure(ErrorCode::LeaderNotAvailable, &why)
     })?;
-    let response = connection.produce(to.topic_id, to.partition, batch).await;
-    let response = response
-        .map_err(|why| ApiError::unknown_outcome(&format!("{leader} did not respond ({why})")))?;
+    let mut retries = 0;
+    let response = loop {
+        let response = connection
+            .produce(to.topic_id, to.partition, batch.clone())
+            .await;
+        let response = response.map_err(|why| {
+            ApiError::unknown_outcome(&format!("{leader} did not respond ({why})"))
+        })?;
+        if !should_retry(ErrorCode::from(response.error_code), retries) {
+            break response;
+        }
+        retries += 1;
+        admin.clock.sleep(RETRY_DELAY).await;
+    };
     match ErrorCode::from(response.error_code) {
         ErrorCode::None => Ok(response),
         code => {
@@ -180,6 +195,11 @@ async fn write(
             ))
         }
     }
+}
+
+/// A leader learns of a new topic a moment after the controller has created it.
+fn should_retry(code: ErrorCode, retries: u32) -> bool {
+    code == ErrorCode::UnknownTopicId && retries < MAX_RETRIES
 }
 
 /// Converts a leader's error. The outcome is unknown unless the error can arise only before the
@@ -206,6 +226,18 @@ fn failure(code: ErrorCode, why: &str) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_unknown_topic_is_retried() {
+        for (code, retries, expected) in [
+            (ErrorCode::UnknownTopicId, 0, true),
+            (ErrorCode::UnknownTopicId, MAX_RETRIES, false),
+            (ErrorCode::NotLeaderOrFollower, 0, false),
+            (ErrorCode::None, 0, false),
+        ] {
+            assert_eq!(should_retry(code, retries), expected, "{code:?}");
+        }
+    }
 
     #[test]
     fn an_error_that_can_follow_the_append_has_an_unknown_outcome() {
