@@ -323,6 +323,10 @@ impl Hosted {
                 self.sinks.metrics.activity.took_over(clock, takeover);
             }
         }
+        // A producer whose requests are all waiting sends no other that could be refused.
+        if partition.awaits_min_isr() {
+            self.note_refusal(partition);
+        }
         result
     }
 
@@ -331,20 +335,22 @@ impl Hosted {
     pub(crate) fn admit(self: &Arc<Self>, acks: Acks) -> Result<(), ProduceError> {
         self.with(|partition, _| {
             let admitted = partition.admit(acks);
-            if matches!(admitted, Err(ProduceError::NotEnoughReplicas))
-                && let Some(leader) = partition.leader()
-            {
-                let clock = &self.sinks.clock;
-                let report = self
-                    .takeover
-                    .lock()
-                    .refuse(leader.partition_epoch(), clock.wall());
-                if let Some(report) = report {
-                    self.sinks.metrics.activity.took_over(clock, report);
-                }
+            if matches!(admitted, Err(ProduceError::NotEnoughReplicas)) {
+                self.note_refusal(partition);
             }
             admitted.and_then(|()| partition.check_space())
         })
+    }
+
+    fn note_refusal(&self, partition: &Partition<AnyDir>) {
+        let Some(epoch) = partition.leader().map(Leader::partition_epoch) else {
+            return;
+        };
+        let clock = &self.sinks.clock;
+        let report = self.takeover.lock().refuse(epoch, clock.wall());
+        if let Some(report) = report {
+            self.sinks.metrics.activity.took_over(clock, report);
+        }
     }
 
     pub(super) fn note_damage(&self, partition: &Partition<AnyDir>) {

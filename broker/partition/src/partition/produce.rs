@@ -110,6 +110,11 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }
 
+    /// Whether appended writes cannot be acknowledged until more replicas are in sync.
+    pub fn awaits_min_isr(&self) -> bool {
+        !self.waiters.is_empty() && self.leader().is_some_and(|it| !it.admits(Acks::All))
+    }
+
     /// Makes a produce request wait until the high watermark reaches `until` (from [`Appended`]).
     /// When the wait ends, which may be immediately, `token` is returned in `Effects::completed`.
     pub fn park(&mut self, until: Offset, deadline: Monotonic, token: T, fx: &mut Effects<T>) {

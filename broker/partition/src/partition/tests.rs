@@ -638,6 +638,20 @@ fn too_few_in_sync_refuse_acks_all_before_anything_is_appended() {
 }
 
 #[test]
+fn a_parked_write_awaits_the_min_isr_while_too_few_are_in_sync() {
+    let mut leader = Replica::new(1, terms(2));
+    leader.lead(5, 1, &[1]);
+    assert!(!leader.it.awaits_min_isr());
+    leader.lead(5, 2, &[1, 2]);
+    let until = leader.append(1).unwrap().until;
+    leader.park(until, 30, "one");
+    leader.flush();
+    assert!(!leader.it.awaits_min_isr());
+    leader.lead(5, 3, &[1]);
+    assert!(leader.it.awaits_min_isr());
+}
+
+#[test]
 fn read_rows() {
     let mut leader = Replica::new(1, terms(1));
     leader.lead(5, 1, &[1, 2]);
