@@ -152,7 +152,7 @@ function drawPauses(axis, pauses, top, bottom) {
     .map(({ from, to }) => {
       const [x, width] = [axis.x(from), Math.max(THINNEST, axis.x(to) - axis.x(from))]
       const label = `writes paused ${duration(to - from)}`
-      const labelWidth = label.length * CHARACTER_WIDTH
+      const labelWidth = textWidth(label)
       const start = Math.min(x + width + 6, axis.right - labelWidth)
       const hasRoom = start > labelledUntil
       if (hasRoom) labelledUntil = start + labelWidth
@@ -169,7 +169,7 @@ export function drawTimeline(timeline, width) {
   const { left, right } = plotArea(width)
   const axis = new TimeAxis(timeline, left, right)
   const notes = placeNotes(axis, timeline.notes)
-  const rateTop = 24 + NOTE_LINE * Math.max(0, ...notes.map(({ line }) => line + 1))
+  const rateTop = 28 + NOTE_LINE * Math.max(0, ...notes.map(({ line }) => line + 1))
   const rateBottom = rateTop + RATE_HEIGHT
   let y = rateBottom + 16
   const sections = timeline.sections
