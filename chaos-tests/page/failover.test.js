@@ -61,7 +61,7 @@ test('an incident names the partition that refused writes, although it kept its 
   await cluster.load('ledger', 50)
   const { leader, replicas } = await cluster.api('GET', '/topics/ledger/partitions/0')
   const follower = replicas.find(id => id !== leader)
-  const failover = async (query = '') => (await cluster.api('GET', `/failovers${query}`)).items[0]
+  const failover = async topic => (await cluster.api('GET', `/failovers?topic=${topic}`)).items[0]
   const page = await newPage(browser, cluster.admins[0])
   await visit(page, '/history')
 
@@ -69,11 +69,11 @@ test('an incident names the partition that refused writes, although it kept its 
   await shows(page.getByRole('group', { name: 'Incidents' }).getByRole('row', { name: 'ledger-0' }), /s so far$/)
   await shows(page.locator('[data-step="Elected"]'), 'the leader stayed')
   await shows(page.locator('[data-step="First write"]'), 'still paused')
-  await until('writes have paused for 5 s', async () => (await failover()).pause_ms > 5000)
+  await until('writes have paused for 5 s', async () => (await failover('ledger')).pause_ms > 5000)
 
   await cluster.control('start', 'broker', follower)
   await shows(page, /Writes paused longest in ledger-0: ([5-9](\.\d)?|\d\d) s, with too few replicas in sync/)
   await shows(page.locator('[data-step="First write"]'), /\d s$/)
-  assert.equal((await failover('?topic=idle')).pause_ms, null)
+  assert.equal((await failover('idle')).pause_ms, null)
   assert.deepEqual(page.faults, [])
 })
