@@ -91,6 +91,7 @@ test('all three formats are decoded, with references, decimals and every digit',
 
 test('a search looks in decoded values, binary keys and headers', async () => {
   await visit(page, '/topics/formats/records')
+  await inspect(page, 'record-formats')
   for (const [text, match, count] of [
     ['PAY-PROTOBUF', 'search', 1],
     ['67890.12', 'search', 3],
@@ -142,6 +143,14 @@ test('a payment is found, its dead letter read, and resent byte for byte', async
   )
 })
 
+test("a key goes where librdkafka's copy of Java's partitioner put it", async () => {
+  for (let partition = 0; partition < 6; partition++) {
+    const source = { topic: 'payments', partition, offset: 0 }
+    const planned = await cluster.api('POST', '/topics/notes/records', { source, dry_run: true })
+    assert.equal(planned.partition, partition)
+  }
+})
+
 test('a value is copied, also where the browser offers no clipboard', async () => {
   await openWhole('formats', 'avro')
   await page.evaluate(() => (window.paste = navigator.clipboard.readText.bind(navigator.clipboard)))
@@ -190,8 +199,8 @@ test('a search stops and continues, and keeps the notes of all its pages', async
   await button(page, 'Continue').click()
   for (const text of [
     'Finished with gaps. Found 0 in 200 records',
-    'partitions could not be read: 4.',
-    'out of order: 2.',
+    'Could not read partition 4.',
+    'Records of partition 2 were read late',
     'archive could not be read: 70 offsets',
     'too large: 2.',
     'raw bytes: 3 records. The registry is down.',
@@ -207,6 +216,7 @@ test('a live tail pauses without a gap, and says when it is behind or drops rows
   await footer('Live')
   await cluster.produce('ticks', ['first|1'])
   await row('first').waitFor()
+  await inspect(page, 'live-tail')
   await button(page, 'Pause').click()
   await footer('Paused')
   await cluster.produce(
@@ -314,6 +324,7 @@ test('deep and large values are cut on the page, and whole in a download', async
   await page.getByLabel('Show in hex').check()
   await shows(page.locator('pre.hex'), /78 78 78.*xxx/)
   await visit(page, '/topics/bad/records')
+  await inspect(page, 'bad-records')
   assert.equal((await find('the end')).length, 1)
 })
 

@@ -121,6 +121,7 @@ function tick() {
 }
 
 caller.expired = logIn
+addEventListener('resize', redraw)
 addEventListener('hashchange', () => drawLogin || navigate())
 setInterval(tick, TICK_MS)
 readSession()

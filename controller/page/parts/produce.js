@@ -163,13 +163,16 @@ export function resend(topic, record, report) {
     verb: 'Resend',
     about: 'The key, value and headers are copied byte for byte, with a new timestamp. This record stays where it is.',
     fields: () => [
-      field(
-        'To topic',
-        'topic',
-        { required: true, value: origin && headerText(record, origin) },
-        origin && `Suggested by the header ${origin}.`,
+      h(
+        'div.produce',
+        field(
+          'To topic',
+          'topic',
+          { required: true, value: origin && headerText(record, origin) },
+          origin && `Suggested by the header ${origin}.`,
+        ),
+        partitionField(),
       ),
-      partitionField(),
       isUncommitted &&
         checkField(`Its transaction is ${transaction}. Resend it for every consumer to read.`, 'uncommitted'),
     ],

@@ -14,6 +14,8 @@ const SHOWN_BYTES = 16_384
 const SHOWN_HEADERS = 200
 const LINE_CHARACTERS = 500
 
+export const bytesPerLine = () => (innerWidth < 640 ? 8 : 16)
+
 export const FORMATS = { avro: 'Avro', protobuf: 'Protobuf', json_schema: 'JSON Schema' }
 
 /**
@@ -51,9 +53,12 @@ const schema = ({ format, name, schema_id }) =>
 
 /**
  * Java puts the reason for a failure near the end of a long stack trace.
- * @param {string} text
+ * @param {Api.RecordData | null} [data]
  */
-function rootCause(text) {
+function rootCause(data) {
+  if (data?.text == null) return null
+  const { text, isPartial } = contents(data)
+  if (!text || isPartial) return null
   const start = text.lastIndexOf('\nCaused by: ') + 1
   return (
     start > 0 && notice('info', clipped(text.slice(start, start + LINE_CHARACTERS + 1).split('\n')[0], LINE_CHARACTERS))
@@ -67,9 +72,7 @@ function part(name, data, { href, file, inHex }) {
   const start = text?.slice(0, SHOWN_CHARACTERS)
   const isCut = isPartial || (text === null ? raw.length > SHOWN_BYTES : text.length > SHOWN_CHARACTERS)
   const shown =
-    start === undefined
-      ? hexDump(raw.subarray(0, SHOWN_BYTES), innerWidth < 640 ? 8 : 16)
-      : (indented(start, isCut) ?? start)
+    start === undefined ? hexDump(raw.subarray(0, SHOWN_BYTES), bytesPerLine()) : (indented(start, isCut) ?? start)
   const about = [
     bytes(data.size),
     text === null ? 'in hex' : data.decoded && schema(data.decoded),
@@ -84,16 +87,18 @@ function part(name, data, { href, file, inHex }) {
     h(
       'dt.row',
       h('span', name, h('span.quiet', ` ${about.filter(Boolean).join(', ')}`)),
-      isPartial
-        ? href && h('a', { href }, 'Show all')
-        : button('Copy', () => copy(clipped(name, 60), text ?? hexOf(raw))),
-      file && json && button('Download JSON', () => download(`${stem}.json`, json)),
-      file && button('Download bytes', () => download(`${stem}.bin`, raw)),
+      h(
+        'span',
+        isPartial
+          ? href && h('a', { href }, 'Show all')
+          : button('Copy', () => copy(clipped(name, 60), text ?? hexOf(raw))),
+        file && json && button('Download JSON', () => download(`${stem}.json`, json)),
+        file && button('Download bytes', () => download(`${stem}.bin`, raw)),
+      ),
     ),
     h(
       'dd',
       data.decode_error && notice('warn', h('strong', 'Not decoded. '), sentence(data.decode_error)),
-      !isPartial && text && rootCause(text),
       h('pre', { class: text === null && 'hex', tabindex: 0 }, shown, isCut && '…'),
       file && isCut && h('p.quiet', 'Only the start is shown. A download has all of it.'),
     ),
@@ -105,6 +110,11 @@ export function recordData({ key, value, headers, header_count }, options) {
   const shown = headers.slice(0, SHOWN_HEADERS)
   const more = header_count - shown.length
   return [
+    h(
+      'div.record-notes',
+      rootCause(value),
+      shown.map(header => rootCause(header.value)),
+    ),
     h(
       'dl.record-data',
       part('Key', key, options),

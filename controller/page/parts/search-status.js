@@ -7,6 +7,9 @@ import { notice, prose } from './panel.js'
 
 /** @import { RecordSearch } from '../lib/record-search.js' */
 
+/** @param {number[]} indexes */
+const partitions = indexes => `partition${indexes.length > 1 ? 's' : ''} ${indexes.join(', ')}`
+
 /**
  * The reasons for which a matching record may be absent from the part that was read.
  * @param {RecordSearch} search
@@ -15,7 +18,7 @@ export function omissions({ missing, totals, undecodedReason, query }) {
   const { skipped_batches: skipped, omitted_archived_offsets: archived, undecoded_records: undecoded } = totals
   const unread = [...missing.keys()].filter(index => missing.get(index))
   return [
-    unread.length > 0 && `These partitions could not be read: ${unread.join(', ')}.`,
+    unread.length > 0 && `Could not read ${partitions(unread)}.`,
     archived > 0 && `Left out because the archive could not be read: ${counted(archived, 'offset')}.`,
     skipped > 0 && `Batches left out because they are damaged or too large: ${number(skipped)}.`,
     undecoded > 0 &&
@@ -38,7 +41,7 @@ export function searchNotes(search) {
     late.length > 0 &&
       notice(
         'info',
-        `These partitions were read late, so their records may be out of order${isTail ? ' or absent' : ''}: ${late.join(', ')}.`,
+        `Records of ${partitions(late)} were read late, and may be out of order${isTail ? ' or absent' : ''}.`,
       ),
     dropped > 0 &&
       notice('info', `The list keeps ${MAX_ROWS} rows, and has dropped ${counted(dropped, 'earlier row')}.`),

@@ -11,7 +11,7 @@ import { toggle } from '../parts/fields.js'
 import { icon } from '../parts/icons.js'
 import { card, facts, heading, loaded } from '../parts/panel.js'
 import { resend } from '../parts/produce.js'
-import { recordData, transactionBadge } from '../parts/record-data.js'
+import { bytesPerLine, recordData, transactionBadge } from '../parts/record-data.js'
 import { copyPermalink } from '../parts/shell.js'
 
 /** @param {string} topic @param {string} partition @param {string} offset */
@@ -60,7 +60,7 @@ export default function record(topic, partition, offset) {
           ['Producer id', record.producer_id ?? 'None'],
           ['Transaction', transactionBadge(record) || words(record.transaction ?? 'none')],
         ]),
-        contents(record),
+        contents(record, bytesPerLine()),
       ]),
     ),
   ]

@@ -109,7 +109,7 @@ export default function records(name) {
     return [
       recordForm(submit),
       isTail ? tailStatus(search, restart) : isFiltered() && searchStatus(search),
-      h('div.search-notes', searchNotes(search)),
+      h('div.record-notes', searchNotes(search)),
       items.length ? list(ordered(search)) : nothingFound(search),
       hasMore && h('p.footnote', runButton(search, 'Stop loading', problem ? 'Try again' : 'Show more')),
     ]
