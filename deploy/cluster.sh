@@ -149,6 +149,7 @@ render() { # role id [file]
         -e "s|@HTTP_PORT@|$(http_port "$n")|g" -e "s|@QUORUM_PORT@|$(quorum_port "$n")|g" \
         -e "s|@ADMIN_PORT@|$(admin_port "$n")|g" -e "s|@VOTERS@|$(voters)|g" \
         "$file.tmp"
+    chmod 600 "$file.tmp"
     mv "$file.tmp" "$file"
 }
 
@@ -166,7 +167,7 @@ format() { # role id
 keep_settings() {
     local role said before trial="$CLUSTER_DIR/trial"
     before=$(cat "$CLUSTER_DIR/set" 2>/dev/null) || true
-    printf '%s\n' "$SET" >"$CLUSTER_DIR/set"
+    (umask 077; printf '%s\n' "$SET" >"$CLUSTER_DIR/set") # It can hold passwords.
     mkdir -p "$trial"
     for role in controller broker; do
         [ -x "$BIN_DIR/kuorum-$role" ] || continue
@@ -174,7 +175,7 @@ keep_settings() {
         sed -i "s|$(home $role 1)/data|$trial/$role|g" "$trial/$role.properties"
         said=$("$BIN_DIR/kuorum-$role" format --config "$trial/$role.properties" "--cluster-id=$(cat "$CLUSTER_DIR/cluster_id")" 2>&1) && continue
         rm -rf "$trial" "$CLUSTER_DIR/set"
-        [ -z "$before" ] || printf '%s\n' "$before" >"$CLUSTER_DIR/set"
+        [ -z "$before" ] || (umask 077; printf '%s\n' "$before" >"$CLUSTER_DIR/set")
         [ -z "$fresh" ] || forget
         die "SET=\"$SET\" is refused, and nothing has changed: ${said#*"$trial/$role.properties: "}"
     done
