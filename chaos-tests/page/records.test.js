@@ -110,6 +110,9 @@ test('a search looks in decoded values, binary keys and headers', async () => {
   await page.reload()
   await shows(page, 'No records found')
   assert.equal(await page.getByRole('searchbox').inputValue(), 'pay-')
+  await visit(page, '/topics/formats/records?search_hex=zz')
+  await shows(page, 'pairs of hexadecimal digits')
+  assert.equal(await button(page, 'Continue').count(), 0)
 })
 
 test('a payment is found, its dead letter read, and resent byte for byte', async () => {
@@ -123,7 +126,9 @@ test('a payment is found, its dead letter read, and resent byte for byte', async
   await shows(page, 'Whole record')
   await inspect(page, 'record-search')
 
-  await openWhole('payments-dlt', 'account-723')
+  await visit(page, '/topics/payments-dlt/records')
+  await row('account-723').locator('summary').click()
+  await follow('Show the stack trace and its cause')
   await page.reload()
   await shows(page.locator('.notice'), 'the card expired in 2025-11')
   await shows(page.locator('pre'), '... 150 more')

@@ -54,11 +54,14 @@ const schema = ({ format, name, schema_id }) =>
 /**
  * Java puts the reason for a failure near the end of a long stack trace.
  * @param {Api.RecordData | null} [data]
+ * @param {string} [href]
  */
-function rootCause(data) {
+function rootCause(data, href) {
   if (data?.text == null) return null
   const { text, isPartial } = contents(data)
-  if (!text || isPartial) return null
+  if (!text) return null
+  if (isPartial)
+    return href && text.includes('\n\tat ') && notice('info', h('a', { href }, 'Show the stack trace and its cause'))
   const start = text.lastIndexOf('\nCaused by: ') + 1
   return (
     start > 0 && notice('info', clipped(text.slice(start, start + LINE_CHARACTERS + 1).split('\n')[0], LINE_CHARACTERS))
@@ -112,8 +115,8 @@ export function recordData({ key, value, headers, header_count }, options) {
   return [
     h(
       'div.record-notes',
-      rootCause(value),
-      shown.map(header => rootCause(header.value)),
+      rootCause(value, options.href),
+      shown.map(header => rootCause(header.value, options.href)),
     ),
     h(
       'dl.record-data',

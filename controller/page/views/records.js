@@ -105,6 +105,8 @@ export default function records(name) {
 
   function results() {
     const { isTail, isFinished, problem, items } = search
+    // Repeating an invalid search cannot help, so only the form and the reason are shown.
+    if (problem?.status === 400 && !search.at) return [recordForm(submit), h('div.record-notes', searchNotes(search))]
     const hasMore = !isTail && !isFinished && (items.length > 0 || !isFiltered())
     return [
       recordForm(submit),
