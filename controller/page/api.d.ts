@@ -260,6 +260,13 @@ declare namespace Api {
     partitions?: number | null
     replication_factor?: number | null
   }
+  type DecodedData = {
+    format: SchemaFormat
+    json: string
+    name?: string | null
+    schema_id?: number | null
+    truncated?: boolean
+  }
   type Decommission = {
     blockers: Array<BalancerBlocker>
     broker: number
@@ -349,10 +356,12 @@ declare namespace Api {
     elected_ms?: number | null
     first_write_ms?: number | null
     in_sync_ms?: number | null
+    kept_leader?: boolean
     last_write_ms?: number | null
     leader?: number | null
     leader_epoch: number
     partition: number
+    pause?: null | WritePause
     topic: string
     unclean: boolean
   }
@@ -717,6 +726,10 @@ declare namespace Api {
     offline_brokers: Array<number>
     topics: Array<MatrixTopic>
   }
+  type PartitionOffset = {
+    offset: number
+    partition: number
+  }
   type PartitionPage = {
     items: Array<Partition>
     next_page_token?: string | null
@@ -781,6 +794,18 @@ declare namespace Api {
     title: string
     type: string
   }
+  type ProduceHeader = {
+    name: string
+    value?: null | RecordBytes
+  }
+  type ProduceRecord = {
+    dry_run?: boolean
+    headers?: Array<ProduceHeader>
+    key?: null | RecordBytes
+    partition?: number | null
+    source?: null | RecordSource
+    value?: null | RecordBytes
+  }
   type Quorum = {
     changing?: boolean
     cluster_id: string
@@ -822,6 +847,7 @@ declare namespace Api {
   }
   type Rates = RateSeries & {
     brokers: Array<BrokerRates>
+    busiest_topics?: Array<string>
     from_ms: number
     now_ms: number
     step_ms: number
@@ -873,7 +899,15 @@ declare namespace Api {
     partition?: number | null
     topic: string
   }
+  type RecordBytes = {
+    base64?: string | null
+    hex?: string | null
+    text?: string | null
+  }
   type RecordData = {
+    base64?: string | null
+    decode_error?: string | null
+    decoded?: null | DecodedData
     hex?: string | null
     size: number
     text?: string | null
@@ -887,7 +921,21 @@ declare namespace Api {
   }
   type RecordHeader = {
     name: string
+    name_base64?: string | null
     value?: null | RecordData
+  }
+  type RecordProduced = {
+    dry_run: boolean
+    offset?: number | null
+    partition: number
+    timestamp: number
+    topic: string
+  }
+  type RecordSource = {
+    allow_uncommitted?: boolean
+    offset: number
+    partition: number
+    topic: string
   }
   type RecordTransaction = "open" | "committed" | "aborted"
   type RecoveryBroker = {
@@ -969,8 +1017,9 @@ declare namespace Api {
     topics?: Array<ResetTopic> | null
     value?: number | null
   }
-  type ResetTo = "earliest" | "latest" | "offset" | "timestamp" | "shift"
+  type ResetTo = "earliest" | "latest" | "offset" | "timestamp" | "shift" | "exact"
   type ResetTopic = {
+    offsets?: Array<PartitionOffset> | null
     partitions?: Array<number> | null
     topic: string
   }
@@ -1080,6 +1129,7 @@ declare namespace Api {
     state: ReplayState
     target: string
   }
+  type SchemaFormat = "avro" | "protobuf" | "json_schema"
   type Scrub = {
     last_pass_ms?: number | null
     progress?: number | null
@@ -1178,8 +1228,14 @@ declare namespace Api {
     items: Array<TopicRecord>
     missing_partitions: Array<number>
     next_page_token?: string | null
+    omitted_archived_offsets: number
+    remaining_offsets: number
+    scanned_bytes: number
     scanned_records: number
     skipped_batches: number
+    tail_token?: string | null
+    undecoded_reason?: string | null
+    undecoded_records: number
   }
   type TopicRestorePlan = {
     replaces?: string | null
@@ -1233,6 +1289,7 @@ declare namespace Api {
   }
   type TruncateTopic = {
     before_offset?: number | null
+    before_offsets?: Array<PartitionOffset> | null
     before_timestamp?: number | null
     confirm?: string | null
     dry_run?: boolean
@@ -1301,5 +1358,11 @@ declare namespace Api {
   type VoterPatch = {
     address: string
     dry_run?: boolean
+  }
+  type WritePause = {
+    from_ms: number
+    ongoing: boolean
+    to_ms: number
+    under_min_isr: boolean
   }
 }
