@@ -6,6 +6,7 @@
 mod batches;
 mod examiner;
 mod matcher;
+mod pacer;
 mod retention;
 mod scan;
 mod schemas;

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::batches::{ARCHIVE_TIMEOUT, read_at};
 use super::examiner::{Budget, Chunk, Examiner, Stop};
+use super::pacer::Pacer;
 use super::schemas::SchemaSource;
 use super::view::Detail;
 use super::worker::Worker;
@@ -43,6 +44,7 @@ const MAX_READ_BYTES: usize = 1024 * 1024;
 /// What all scans of a broker share.
 pub(super) struct Scanner {
     pub worker: Worker,
+    pacer: Pacer,
     registry: Option<Result<Registry, String>>,
 }
 
@@ -56,6 +58,7 @@ impl Scanner {
         });
         Self {
             worker: Worker::new(),
+            pacer: Pacer::default(),
             registry,
         }
     }
@@ -132,6 +135,7 @@ struct Scan<'a> {
     request: &'a RecordScan,
     detail: Detail,
     worker: &'a Worker,
+    pacer: &'a Pacer,
     schemas: SchemaSource<'a>,
     /// Partitions get equal shares, so that a search moves through all of them together.
     budget: Budget,
@@ -148,6 +152,7 @@ impl<'a> Scan<'a> {
             request,
             detail,
             worker: &scanner.worker,
+            pacer: &scanner.pacer,
             schemas: SchemaSource::new(scanner.registry.as_ref(), is_search(request)),
             budget: Budget {
                 scanned_bytes: SCAN_BYTES / shares as u64,
@@ -271,6 +276,9 @@ impl<'a> Scan<'a> {
                 examiner.pass(rest.start..local_start);
                 break;
             };
+            if is_search(request) {
+                self.pacer.pace(chunk.batches.len()).await;
+            }
             let (covered, used_bytes) = coverage(&chunk, from..rest.end)?;
             if request.newest_first && covered.end < rest.end {
                 width = (width / 2).clamp(1, rest.end.0 - covered.end.0);

@@ -191,6 +191,7 @@ async fn a_search_looks_in_every_part_and_counts_what_it_cannot_decode() {
     let (log, request) = ([build(builder, 0)], search("hit"));
     for (registry, reason) in [(None, "is not set"), (Some(Err("down".to_owned())), "down")] {
         let scanner = Scanner {
+            pacer: Pacer::default(),
             worker: Worker::new(),
             registry,
         };
