@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,21 @@ use kuorum_checks::summary::longest_pause;
 
 /// How long anything may take that is not itself measured.
 pub const SETTLE: Duration = Duration::from_secs(90);
+
+/// How long a program that a scenario runs may take.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Runs a program to its end, or kills it after [`COMMAND_TIMEOUT`]. The scenario's own timeout
+/// cannot interrupt this call, because it blocks.
+pub(super) fn output_of(command: Command) -> Result<Output> {
+    let name = format!("{command:?}");
+    let mut command = tokio::process::Command::from(command);
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, output);
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(output))
+        .with_context(|| format!("{name} did not end within {COMMAND_TIMEOUT:?}"))?
+        .with_context(|| format!("cannot run {name}"))
+}
 
 /// Where and how a scenario runs.
 #[derive(Clone, Debug)]
@@ -206,8 +221,7 @@ impl Lab {
         if let Some(file) = bootstrap.credentials.file() {
             command.env("KUORUM_COMMAND_CONFIG", file);
         }
-        let output =
-            tokio::task::block_in_place(|| command.output()).context("cannot run kuorum")?;
+        let output = output_of(command)?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.code() == Some(code),

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::transactions::{ACCOUNTS, book, note_end, sides, sides_read};
 use super::{Lab, Mutation, NOTHING, QUICK, Scenario};
 use crate::brokers::{self, Brokers};
-use crate::chaos::lab::every_process;
+use crate::chaos::lab::{every_process, output_of};
 use crate::cluster::{LocalCluster, Process};
 use crate::member_wire;
 use crate::transactional_producer::TransactionalProducer;
@@ -289,7 +289,7 @@ pub(super) fn controller(home: &Path, verb: &str, arguments: &[String]) -> Resul
     let mut command = Command::new(LocalCluster::built_binaries()?.join("kuorum-controller"));
     let config = home.join("controller.properties");
     command.args([verb, "--config"]).arg(config).args(arguments);
-    let output = tokio::task::block_in_place(|| command.output())?;
+    let output = output_of(command)?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{verb}: {error}");
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
