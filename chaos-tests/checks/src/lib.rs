@@ -15,6 +15,7 @@ use kuorum_mutations::Mutation;
 /// when the rule is disabled (`make chaos-mutations`).
 pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
     Mutation::DamageGoesUntold,
+    Mutation::DelayedHeartbeatUnfences,
     Mutation::DiskFailureGoesUntold,
     Mutation::DisksFillUp,
     Mutation::RecoveryElectsFirstReplica,

@@ -95,6 +95,8 @@ pub enum Mutation {
     MissingPartsGoUnnoticed,
     /// A controller that takes office does not know whom it has to miss (KIP-631).
     DeadBrokersForgotten,
+    /// A heartbeat that was sent before a broker was fenced unfences it.
+    DelayedHeartbeatUnfences,
     /// A new controller ignores what it heard from the brokers as a standby.
     NewControllerWaitsLong,
     /// Votes and appends time out before a slow disk can complete them.
@@ -376,6 +378,7 @@ impl Mutation {
         Self::PartsApplyAlone,
         Self::MissingPartsGoUnnoticed,
         Self::DeadBrokersForgotten,
+        Self::DelayedHeartbeatUnfences,
         Self::NewControllerWaitsLong,
         Self::RaftRequestsTimeOutEarly,
         Self::LookupsInDeadlines,

@@ -20,12 +20,14 @@ const DELAY: Duration = Duration::from_secs(8);
 pub(super) const SELF_HEALING: Scenario = Scenario {
     name: "self-healing",
     story: "A fourth broker joins and gets its share. All four are restarted in turn, two are cut \
-            off for longer than the balancer waits, and then one dies for good.",
+            off for longer than the balancer waits, and then one dies for good while it is cut off.",
     guards: "only the replicas of a broker that stays out are replaced, and none while half are out",
-    without: "replicas move during the restarts, or while half of the brokers are cut off",
+    without: "replicas move during the restarts or while half of the brokers are cut off, or the \
+              dead broker is unfenced",
     fails_without: &[
         Mutation::BalancerDoesNotWait,
         Mutation::BalancerIgnoresMassOutage,
+        Mutation::DelayedHeartbeatUnfences,
     ],
     checkers: &["replicas-identical"],
     needs: Needs {
@@ -75,7 +77,9 @@ async fn self_healing(lab: &Lab) -> Result<()> {
     lab.flow(&stream, RATE).await?;
     stream.stop().await?;
 
-    let refusal = lab.kuorum(&["brokers", "decommission", "3"]).err();
+    let refusal = lab
+        .kuorum(&["brokers", "decommission", "3", "--no-wait"])
+        .err();
     let refusal = refusal
         .context("one of three brokers was decommissioned")?
         .to_string();
@@ -109,15 +113,7 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
     lab.step("brokers 3 and 4 are cut off");
     lab.faults.separate(3)?;
     lab.faults.separate(4)?;
-    lab.until("both are fenced", async || {
-        let brokers = lab.admin.brokers().await?;
-        Ok(brokers
-            .iter()
-            .filter(|broker| broker.state == BrokerState::Fenced)
-            .count()
-            == 2)
-    })
-    .await?;
+    until_fenced(lab, 2).await?;
     set_delay(lab, DELAY)?;
     tokio::time::sleep(DELAY + Duration::from_secs(3)).await;
     let Balancer {
@@ -139,7 +135,14 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
 async fn lose_a_broker(lab: &Lab) -> Result<()> {
     set_delay(lab, DELAY)?;
     let died = Instant::now();
+    lab.faults.separate(4)?;
+    until_fenced(lab, 1).await?;
+    let unfenced = times_unfenced(lab, 4).await?;
     lab.faults.kill(Process::Broker(4))?;
+    if lab.faults.has_hosts() {
+        // The kernel now delivers the heartbeat that the broker sent while it was cut off.
+        lab.faults.join(4)?;
+    }
     lab.until("broker 4 has no replicas", async || {
         let brokers = lab.admin.brokers().await?;
         Ok(brokers
@@ -147,6 +150,10 @@ async fn lose_a_broker(lab: &Lab) -> Result<()> {
             .any(|broker| broker.id == 4 && broker.replicas == 0))
     })
     .await?;
+    ensure!(
+        times_unfenced(lab, 4).await? == unfenced,
+        "broker 4 was unfenced after its death"
+    );
     let took = died.elapsed();
     ensure!(took >= DELAY, "broker 4 was replaced after only {took:?}");
     lab.step(format!(
@@ -166,6 +173,20 @@ fn set_delay(lab: &Lab, delay: Duration) -> Result<()> {
         lab,
         &format!("balancer.replace.after.ms={}", delay.as_millis()),
     )
+}
+
+async fn until_fenced(lab: &Lab, count: usize) -> Result<()> {
+    lab.until("the brokers that are cut off are fenced", async || {
+        let brokers = lab.admin.brokers().await?;
+        let fenced = brokers.iter().filter(|it| it.state == BrokerState::Fenced);
+        Ok(fenced.count() == count)
+    })
+    .await
+}
+
+async fn times_unfenced(lab: &Lab, broker: i32) -> Result<usize> {
+    let events = lab.admin.events("broker_unfenced").await?;
+    Ok(events.iter().filter(|it| it.broker == Some(broker)).count())
 }
 
 async fn until_in_sync(lab: &Lab) -> Result<()> {

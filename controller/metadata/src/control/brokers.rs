@@ -257,7 +257,7 @@ pub fn heartbeat(
     soft.impairments.heard(image, request, now.monotonic);
     soft.restarted
         .heard(id, &request.condition.unverified, now.monotonic);
-    let caught_up = request.metadata_offset >= broker.epoch.0;
+    let caught_up = request.metadata_offset >= soft.catch_up_offset(broker, image.offset());
 
     let mut records = Vec::new();
     let mut online = broker.directories.clone();
@@ -312,7 +312,7 @@ pub fn heartbeat(
         && !broker.directories.is_empty()
         && !soft.is_gone(id, now)
     {
-        soft.clear_disconnect(id);
+        soft.unfenced(id);
         records.push(state_change(broker, Some(false), None));
         reply.fenced = false;
         "broker unfenced"

@@ -12,7 +12,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 use super::election::Eligibility;
 use super::impairments::Impairments;
 use super::unverified::Restarted;
-use crate::image::MetadataImage;
+use crate::image::{BrokerImage, MetadataImage};
 use crate::rpc::HeartbeatRequest;
 use crate::rpc::presence::PresenceRequest;
 pub use crate::timings::Timings;
@@ -61,6 +61,8 @@ struct Contact {
     /// Set during controlled shutdown: the metadata offset at which this broker had handed over all
     /// its partitions. It may stop once every active broker has applied that offset.
     shutdown_offset: Option<i64>,
+    /// Set while the broker is fenced: see [`Heartbeats::catch_up_offset`].
+    catch_up_offset: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +127,7 @@ impl Contact {
             interval: None,
             stream: Stream::None,
             shutdown_offset: None,
+            catch_up_offset: None,
         }
     }
 
@@ -207,7 +210,11 @@ impl Heartbeats {
     /// Counts a broker's registration as a sign of life, like a heartbeat. Call this once the
     /// registration is applied, whether it came from a new process or was a retry.
     pub fn registered(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
-        self.contact(broker, epoch, now);
+        let contact = self.contact(broker, epoch, now);
+        // After the first heartbeat, this can only be a delayed retry.
+        if let Some(contact) = contact.filter(|it| it.metadata_offset < 0) {
+            contact.catch_up_offset = Some(epoch.0);
+        }
     }
 
     /// Records a heartbeat. Call this on arrival, so that queueing delay in a busy controller does
@@ -427,14 +434,27 @@ impl Heartbeats {
         })
     }
 
-    /// Forgets that a broker's connection to the controller broke, because the broker is about to
-    /// be unfenced. Until it opens a new connection, it is fenced again only if its session times
-    /// out.
-    pub(crate) fn clear_disconnect(&mut self, broker: BrokerId) {
-        if let Some(contact) = self.brokers.get_mut(&broker)
-            && matches!(contact.stream, Stream::Broken { .. })
-        {
-            contact.stream = Stream::None;
+    /// Returns the metadata offset that a heartbeat must report to unfence the broker.
+    ///
+    /// For a new process, that is its registration. Otherwise it is the `latest` offset at the first
+    /// heartbeat after the fencing, which no earlier heartbeat can report. An earlier one proves
+    /// nothing, because the kernel keeps retransmitting it after the process has died.
+    #[cfg_attr(feature = "mutations", without(DelayedHeartbeatUnfences => broker.epoch.0))]
+    pub(crate) fn catch_up_offset(&mut self, broker: &BrokerImage, latest: i64) -> i64 {
+        match self.brokers.get_mut(&broker.id) {
+            Some(contact) if broker.fenced => *contact.catch_up_offset.get_or_insert(latest),
+            _ => broker.epoch.0,
+        }
+    }
+
+    /// Notes that a broker is about to be unfenced. A broken connection is forgotten: until the
+    /// broker opens a new one, it is fenced again only if its session times out.
+    pub(crate) fn unfenced(&mut self, broker: BrokerId) {
+        if let Some(contact) = self.brokers.get_mut(&broker) {
+            contact.catch_up_offset = None;
+            if matches!(contact.stream, Stream::Broken { .. }) {
+                contact.stream = Stream::None;
+            }
         }
     }
 

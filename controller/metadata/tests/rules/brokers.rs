@@ -47,6 +47,39 @@ fn unfenced_once_it_has_seen_its_own_registration() {
 }
 
 #[test]
+fn a_heartbeat_from_before_the_fencing_does_not_unfence() {
+    type Step = fn(&mut World);
+    let meanwhile: [(&str, Step); 4] = [
+        ("nothing", |_| {}),
+        ("a long delay", |world| world.pass(3 * SESSION)),
+        ("a new controller", |world| {
+            world.soft.activate(&world.image, world.now)
+        }),
+        ("a delayed registration", |world| {
+            world
+                .soft
+                .registered(BrokerId(1), world.epoch(1), world.now)
+        }),
+    ];
+    for (name, step) in meanwhile {
+        let mut world = World::with_brokers(1);
+        world.topic("t", "1");
+        for round in 0..2 {
+            let delayed = world.heartbeat(1);
+            world.fence(1);
+            step(&mut world);
+            assert!(world.send(&delayed).unwrap().fenced, "{name}, {round}");
+            assert!(world.line("t").starts_with("leader=none"), "{name}");
+
+            // A live broker need not keep up with a log that goes on growing.
+            let current = world.heartbeat(1);
+            world.start(2 + round);
+            assert!(!world.send(&current).unwrap().fenced, "{name}, {round}");
+        }
+    }
+}
+
+#[test]
 fn a_broker_that_wants_to_stay_fenced_does() {
     let mut world = World::new();
     let request = world.request(1);

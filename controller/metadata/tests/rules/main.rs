@@ -28,7 +28,8 @@
 //! | `refused`: applies only to a broker with no contact or a broken stream, until it is back | `brokers::a_broker_that_died_with_the_controller_is_fenced_on_connection_refused`, `brokers::a_refused_connection_does_not_fence_a_live_broker_or_its_successor` |
 //! | `deadline`: a refused connection shortens a broken stream's grace period, but not at once | `brokers::a_broken_stream_and_an_address_that_refuses_are_a_death`, `brokers::whoever_is_killed_together_with_the_leader_is_not_elected` |
 //! | `session_closed`: only the newest stream counts | `brokers::streams` |
-//! | `clear_disconnect`: a broken stream fences once | `brokers::a_broken_stream_is_cleared_by_the_next_heartbeat` |
+//! | `unfenced`: a broken stream fences once | `brokers::a_broken_stream_is_cleared_by_the_next_heartbeat` |
+//! | `catch_up_offset`: a delayed heartbeat does not unfence | `brokers::a_heartbeat_from_before_the_fencing_does_not_unfence` |
 //! | AlterPartition: each check, and their order | `isr::rows` |
 //! | AlterPartition: the broker epoch that the leader saw | `isr::rows` |
 //! | `complete`: all target replicas are in sync, not only the added ones | `reassignment::stories` |
