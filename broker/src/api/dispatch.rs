@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame::{self, RequestHeader};
 use kuorum_protocol::messages::Request;
@@ -107,6 +108,14 @@ impl Dispatch {
             }));
         });
         silences
+    }
+
+    /// Whether another broker leads a partition of the transaction log that this one has a replica of.
+    fn has_successor(&self) -> bool {
+        let (image, me) = (self.services.metadata.image(), self.services.config.node_id);
+        let topic = image.topic(TRANSACTION_STATE);
+        let mut partitions = topic.iter().flat_map(|topic| topic.partitions.values());
+        partitions.any(|it| it.replicas.contains(&me) && it.leader.is_some_and(|id| id != me))
     }
 
     /// Handles a frame that belongs to a SASL exchange.
@@ -346,7 +355,8 @@ impl Service for Dispatch {
             if let Some(until) = session.pause.until() {
                 tokio::time::sleep_until(until).await;
             }
-            session.offset_sender.stalled(|| self.silences()).await;
+            let (scan, has_successor) = (|| self.silences(), || self.has_successor());
+            session.offset_sender.stalled(scan, has_successor).await;
         };
         let reason = tokio::select! {
             biased;

@@ -4,8 +4,8 @@
 
 use std::collections::HashMap;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kuorum_coordinator::transaction::{RAISES_EPOCHS, State, Transaction};
@@ -23,6 +23,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(10);
 /// How long a new connection is compared with the open transactions. It covers loading them, and
 /// closing the producer's previous connection.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
+/// How long after this broker's first connection a client may be reconnecting from before its start.
+const RETURN_TIME: Duration = Duration::from_secs(12);
 /// How long all connections share the result of one pass over the transactions.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -47,6 +49,7 @@ pub struct OffsetSenders {
     connected: Mutex<HashMap<ProducerId, Arc<AtomicBool>>>,
     /// The others, as of the last scan.
     disconnected: Mutex<Option<(Instant, Silences)>>,
+    first_connection: OnceLock<Instant>,
 }
 
 impl OffsetSenders {
@@ -106,12 +109,14 @@ pub struct OffsetSender {
 
 impl OffsetSender {
     pub fn new(all: Arc<OffsetSenders>, departures: watch::Receiver<()>) -> Self {
+        let opened = Instant::now();
+        all.first_connection.get_or_init(|| opened);
         Self {
             all,
             phase: Phase::Unknown(None),
             entry: None,
             departures,
-            opened: Instant::now(),
+            opened,
         }
     }
 
@@ -150,8 +155,9 @@ impl OffsetSender {
     }
 
     /// Completes when the connection, idle from now on, should be closed. `scan` applies
-    /// [`silence_of`] to all transactions.
-    pub async fn stalled(&self, scan: impl Fn() -> Silences) {
+    /// [`silence_of`] to all transactions. `has_successor` says whether another broker coordinates
+    /// transactions that this one may have coordinated.
+    pub async fn stalled(&self, scan: impl Fn() -> Silences, has_successor: impl Fn() -> bool) {
         let idle_since = Instant::now();
         match (self.phase, &self.entry) {
             (Phase::Sending, Some((_, arrived))) => {
@@ -172,11 +178,25 @@ impl OffsetSender {
                         // the client would stay connected here if the coordinator moved.
                         return sleep_until(idle_since + silence.min(MAX_SILENCE)).await;
                     }
+                    // A producer that missed the failover has returned to its old coordinator, and
+                    // asks for the new one only if this connection closes.
+                    if let Some(uptime) = self.opened_soon_after_start()
+                        && producer.is_none()
+                        && has_successor()
+                    {
+                        return sleep_until(idle_since + (2 * uptime).min(MAX_SILENCE)).await;
+                    }
                 }
             }
             _ => {}
         }
         pending().await
+    }
+
+    /// Returns how long after the broker's first connection this one opened, if that was soon.
+    fn opened_soon_after_start(&self) -> Option<Duration> {
+        let uptime = self.opened - *self.all.first_connection.get()?;
+        (uptime < RETURN_TIME).then_some(uptime)
     }
 
     fn unregister(&mut self) {
@@ -285,11 +305,41 @@ mod tests {
                 let silence = silent.map(|seconds| Duration::from_secs(seconds) + start.elapsed());
                 Silences::from_iter(silence.map(|silence| (ProducerId(PRODUCER), silence)))
             };
-            let closed = timeout(2 * SEARCH_TIME, own.stalled(scan)).await.ok();
+            let closed = timeout(2 * SEARCH_TIME, own.stalled(scan, || false))
+                .await
+                .ok();
             let closed = closed.map(|()| start.elapsed().as_secs());
             assert_eq!(closed, expected, "{steps}, {silent:?}");
             drop((own, other));
             assert!(all.connected.lock().is_empty(), "{steps}");
+        }
+    }
+
+    /// The producer asked for its coordinator just before the failover, and that broker restarted.
+    #[tokio::test(start_paused = true)]
+    async fn a_restarted_coordinator_sends_unused_connections_to_its_successor() {
+        for row @ (uptime, step, has_successor, expected) in [
+            (0, "metadata", true, Some(1)),
+            (3, "metadata", true, Some(6)),
+            (11, "metadata", true, Some(10)),
+            (12, "metadata", true, None),
+            (0, "metadata", false, None),
+            (0, "produce", true, None),
+            (0, "partitions", true, None),
+        ] {
+            let (all, departures) = (Arc::new(OffsetSenders::default()), watch::Sender::new(()));
+            let connect = || OffsetSender::new(Arc::clone(&all), departures.subscribe());
+            drop(connect());
+            tokio::time::advance(Duration::from_secs(uptime)).await;
+            let (mut own, start) = (connect(), Instant::now());
+            own.observe(&request(step));
+            let stalled = own.stalled(Silences::new, || has_successor);
+            let closed = timeout(2 * SEARCH_TIME, stalled).await.ok();
+            assert_eq!(
+                closed.map(|()| start.elapsed().as_secs()),
+                expected,
+                "{row:?}"
+            );
         }
     }
 }
