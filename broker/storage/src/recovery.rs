@@ -38,6 +38,7 @@ mod aborted;
 mod claims;
 mod cross_checks;
 mod epochs;
+mod superseded;
 mod tail;
 mod walk;
 
@@ -329,7 +330,9 @@ impl<D: Dir> Recoverer<'_, D> {
         // start may be higher, but the segments in between are still needed to rebuild the producer
         // state.
         let deleted_below = self.marked_start.unwrap_or(log_start);
-        let mut bases = self.drop_below_start(&bases(entries), deleted_below)?;
+        // A superseded file must not make the segment that supersedes it look deleted.
+        let current = self.drop_superseded(&bases(entries))?;
+        let mut bases = self.drop_below_start(&current, deleted_below)?;
         let names = entries.iter().filter_map(|entry| parse_name(&entry.name));
         let snapshot = names.filter(|it| it.1 == SNAPSHOT).map(|it| it.0).max();
         self.closed_at = snapshot.filter(|end| {

@@ -1,7 +1,7 @@
 //! Recovery of the aborted transaction index.
 //!
 //! The newest producer snapshot lists the index files and their checksums. A file that is missing,
-//! malformed or different is rebuilt from the batches.
+//! malformed, different or not listed is rebuilt from the batches.
 //!
 //! Invariant: well-formed entries are replaced only from batches that are all valid.
 
@@ -56,6 +56,7 @@ impl<D: Dir> Recoverer<'_, D> {
         let (mut files, mut wrong) = parse(&stored);
         let unsynced = restore_unsettled(&mut files, segments, producers)?;
         wrong.extend(differing(&files, producers, first));
+        wrong.extend(unlisted(&files, producers, first..unsynced));
         let mut doubtful = wrong.clone();
         if producers.checksums.is_empty() && segments.size_bytes() <= SMALL_LOG_BYTES {
             doubtful.extend(stored.keys());
@@ -249,6 +250,20 @@ fn differing(files: &Files, snapshot: &Producers, first: Offset) -> Vec<Offset> 
     };
     let listed = snapshot.indexes.iter().enumerate();
     listed.filter(differs).map(|(_, base)| *base).collect()
+}
+
+/// Returns the files that the snapshot should list, by their `settled` markers, and does not. They
+/// linger after a copy over an older copy, and name markers that compaction has removed since.
+fn unlisted(files: &Files, snapshot: &Producers, settled: Range<Offset>) -> Vec<Offset> {
+    let is_covered = |entry: &EndedTransaction| {
+        settled.contains(&entry.marker) && Some(entry.marker) < snapshot.snapshot_at
+    };
+    files
+        .iter()
+        .filter(|(base, _)| snapshot.indexes.binary_search(base).is_err())
+        .filter(|(_, entries)| entries.iter().any(is_covered))
+        .map(|(base, _)| *base)
+        .collect()
 }
 
 /// Returns the base offset of the segment that holds the transaction marker at offset `marker`, or

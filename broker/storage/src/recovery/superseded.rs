@@ -1,0 +1,65 @@
+//! Sets segment files aside whose offsets an earlier segment holds too. They linger when a directory is
+//! copied over an older copy, in which compaction had not merged them yet.
+//!
+//! Invariant: a file counts as superseded only if valid batches cover it, up to a later segment.
+
+use std::io;
+
+use kuorum_protocol::Offset;
+
+use super::Recoverer;
+use crate::disk::dir::Dir;
+use crate::segment::list::remove_files;
+use crate::segment::scan::{Scan, Step};
+use crate::segment::{DAMAGED, LOG, Segment, file_name};
+
+impl<D: Dir> Recoverer<'_, D> {
+    /// Sets the superseded segments among `bases` aside, and returns the others.
+    pub(super) fn drop_superseded(&mut self, bases: &[Offset]) -> io::Result<Vec<Offset>> {
+        let (mut kept, mut rest) = (Vec::new(), bases);
+        while let [base, later @ ..] = rest
+            && later.len() >= 2
+        {
+            let segment = Segment::open(self.dir, *base, self.now)?;
+            let (superseded, later) = later.split_at(count(&segment, later)?);
+            for other in superseded {
+                let name = file_name(*other, LOG);
+                tracing::warn!(
+                    dir = self.dir.path(),
+                    name,
+                    "a superseded segment is set aside"
+                );
+                self.dir.rename(&name, &file_name(*other, DAMAGED))?;
+                remove_files(self.dir, *other)?;
+                self.names_dirty = true;
+            }
+            kept.push(*base);
+            rest = later;
+        }
+        kept.extend(rest);
+        Ok(kept)
+    }
+}
+
+/// Returns how many of the `later` segments, given by their base offsets, `segment` supersedes.
+fn count<D: Dir>(segment: &Segment<D>, later: &[Offset]) -> io::Result<usize> {
+    // Nearly every segment ends at the next one, which its last few headers show.
+    let indexed = segment.offsets.last().map_or(0, |entry| entry.position);
+    let mut scan = Scan::new(&*segment.log, indexed, segment.allocated);
+    let mut claimed = segment.base;
+    while let Step::Batch(header) = scan.next_header()? {
+        claimed = header.view().next_offset();
+    }
+    let Ok(count @ 1..) = later.binary_search(&claimed) else {
+        return Ok(0);
+    };
+    let mut scan = Scan::uncached(&*segment.log, segment.allocated);
+    let mut reached = segment.base;
+    loop {
+        match scan.next_batch()? {
+            Step::Batch(batch) if batch.base_offset() == reached => reached = batch.next_offset(),
+            Step::End if reached == claimed => return Ok(count),
+            _ => return Ok(0),
+        }
+    }
+}
