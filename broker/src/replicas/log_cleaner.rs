@@ -1,7 +1,8 @@
 //! Log compaction for topics with `cleanup.policy=compact`, one log at a time, dirtiest first.
 //!
 //! Invariant: requests never wait for a compaction pass. The cleaner reads and writes on its own
-//! thread, and does no disk I/O under a partition's lock, except to roll a segment.
+//! thread, and does no disk I/O under a partition's lock, except to roll a segment, or to split one
+//! on a full disk.
 
 mod pacer;
 mod policy;
@@ -13,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::BrokerId;
+use kuorum_protocol::{BrokerId, Offset};
 use kuorum_storage::{AnyDir, Compaction, CompactionError, Dir};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
@@ -22,12 +23,12 @@ use tracing::{info, warn};
 use crate::cluster::MetadataCache;
 use crate::cluster::freshness::Freshness;
 use crate::metrics::Metrics;
+use crate::replicas::disk_threads::blocking;
 use crate::replicas::hosted::Hosted;
-use crate::replicas::log_maintenance::blocking;
 use crate::replicas::replica_manager::ReplicaManager;
 use pacer::Pacer;
 use policy::{Backlog, Policy};
-use space_limit::SpaceLimit;
+use space_limit::Allowance;
 
 /// The minimum sleep between passes.
 const MIN_SLEEP: Duration = Duration::from_millis(10);
@@ -130,8 +131,8 @@ impl LogCleaner {
 
     /// Returns the logs that are due for compaction, dirtiest first.
     fn due(&self) -> Vec<Arc<Hosted>> {
-        let mut due: Vec<_> = self.replicas.all();
-        for hosted in due.iter().filter(|hosted| !hosted.hangs()) {
+        let mut due = self.replicas.all_current();
+        for hosted in &due {
             let now = self.clock.now();
             hosted.try_with(|partition, fx| partition.roll_for_compaction(now, fx));
         }
@@ -146,10 +147,7 @@ impl LogCleaner {
     /// Compacts the logs that are still `due` by their current settings.
     fn clean(&self, due: Vec<Arc<Hosted>>, settings: Settings, pacer: &mut Pacer<'_>) {
         for hosted in due {
-            let Some(round) = self.plan(&hosted) else {
-                continue;
-            };
-            match self.compact(&hosted, round, settings, pacer) {
+            match self.compact(&hosted, settings, pacer) {
                 // `compact` returns `false` if the log was truncated during compaction. That needs
                 // no handling, because the cleaner's next pass tries again.
                 Ok(_) => {}
@@ -237,25 +235,57 @@ impl LogCleaner {
         partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
     }
 
-    /// Compacts one log. Returns `false` if the log was truncated meanwhile.
+    /// Splits the log's segments until each fits into `allowance`.
+    fn split(
+        &self,
+        hosted: &Arc<Hosted>,
+        allowance: Allowance<'_>,
+        pacer: &mut Pacer<'_>,
+    ) -> Result<(), CompactionError> {
+        let mut from = Offset::ZERO;
+        while let Some(bytes) = allowance.segment_bytes
+            && let Some(mut split) = hosted.with(|partition, _| partition.plan_split(from, bytes))
+        {
+            from = split.base().plus(1);
+            while let Some(tail) = split.next(allowance.limit(&mut *pacer))? {
+                if !self
+                    .replicas
+                    .maintain(hosted, |it, fx| it.install_tail(tail, fx))
+                {
+                    return Ok(());
+                }
+                allowance.wait_for_room(&mut *pacer)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compacts one log. Returns `false` if it is no longer due, or was truncated meanwhile.
     fn compact(
         &self,
         hosted: &Arc<Hosted>,
-        round: Compaction<AnyDir>,
         settings: Settings,
         pacer: &mut Pacer<'_>,
     ) -> Result<bool, CompactionError> {
-        let began = self.clock.now().monotonic;
+        let (began, allowance) = (self.clock.now().monotonic, Allowance::new(hosted.space()));
+        if allowance.segment_bytes.is_some() && self.plan(hosted).is_some() {
+            self.split(hosted, allowance, pacer)?;
+        }
+        let Some(round) = self.plan(hosted) else {
+            return Ok(false);
+        };
+        let round = round.with_segments_up_to(allowance.segment_bytes.unwrap_or(u64::MAX));
         let size = || hosted.with(|partition, _| partition.stats().size_bytes);
         let before = size();
         let mut rewriting = round.learn_keys(settings.keys_bytes, &mut *pacer)?;
-        while let Some(compacted) = rewriting.next(SpaceLimit::new(&mut *pacer, hosted.space()))? {
+        while let Some(compacted) = rewriting.next(allowance.limit(&mut *pacer))? {
             let is_valid = self
                 .replicas
                 .maintain(hosted, |it, fx| it.begin_install_compacted(compacted, fx));
             if !is_valid || hosted.with(|it, _| it.log().failure().is_some()) {
                 return Ok(false);
             }
+            allowance.wait_for_room(&mut *pacer)?;
         }
         if !hosted.with(|partition, _| partition.finish_compaction(&rewriting)) {
             return Ok(false);

@@ -1,28 +1,69 @@
-//! Abandons a compaction before its copy of a segment fills the disk.
+//! Keeps compaction's copies of segments from filling the disk.
 
 use std::io;
+use std::time::Duration;
 
 use kuorum_storage::{Pace, SpaceGauge, SpaceLevel};
 
 /// More than compaction writes between two calls of [`Pace::advance`].
 const MARGIN_BYTES: u64 = 2 * 1024 * 1024;
+/// Segments are not split into smaller parts than this.
+const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
+/// How long the space of a replaced segment may take to be freed and measured.
+const FREED_WITHIN: Duration = Duration::from_secs(10);
+const FREED_POLL: Duration = Duration::from_millis(50);
+
+/// The space that the compaction of one log may use.
+#[derive(Clone, Copy)]
+pub(super) struct Allowance<'a> {
+    space: &'a SpaceGauge,
+    level: SpaceLevel,
+    /// On a full disk, the size of the largest segment that compaction has room to write.
+    pub(super) segment_bytes: Option<u64>,
+}
+
+impl<'a> Allowance<'a> {
+    /// On a disk that is already full, compaction may use the reserve, because it frees space. Half
+    /// of what is left stays for the internal topics.
+    pub(super) fn new(space: &'a SpaceGauge) -> Self {
+        let level = space.level().clamp(SpaceLevel::Low, SpaceLevel::Full);
+        let bytes = space.room().saturating_sub(MARGIN_BYTES) / 2;
+        Self {
+            space,
+            level,
+            segment_bytes: (level == SpaceLevel::Full && bytes >= MIN_SEGMENT_BYTES)
+                .then_some(bytes),
+        }
+    }
+
+    /// Returns a pace that fails before the allowance is exceeded.
+    pub(super) fn limit<P>(self, pace: P) -> SpaceLimit<'a, P> {
+        SpaceLimit {
+            pace,
+            space: self.space,
+            allowed: self.level,
+        }
+    }
+
+    /// Blocks until the next segment fits, after the previous one was installed.
+    pub(super) fn wait_for_room(self, mut pace: impl Pace) -> io::Result<()> {
+        let needed = self.segment_bytes.map_or(0, |bytes| bytes + MARGIN_BYTES);
+        for _ in 0..FREED_WITHIN.as_millis() / FREED_POLL.as_millis() {
+            if self.space.room() >= needed {
+                break;
+            }
+            // The pace fails when the broker stops.
+            pace.advance(0)?;
+            std::thread::sleep(FREED_POLL);
+        }
+        Ok(())
+    }
+}
 
 pub(super) struct SpaceLimit<'a, P> {
     pace: P,
     space: &'a SpaceGauge,
     allowed: SpaceLevel,
-}
-
-impl<'a, P> SpaceLimit<'a, P> {
-    /// On a disk that is already full, compaction may use the reserve, because it frees space.
-    pub(super) fn new(pace: P, space: &'a SpaceGauge) -> Self {
-        let allowed = space.level().clamp(SpaceLevel::Low, SpaceLevel::Full);
-        Self {
-            pace,
-            space,
-            allowed,
-        }
-    }
 }
 
 impl<P: Pace> Pace for SpaceLimit<'_, P> {
@@ -61,7 +102,7 @@ mod tests {
                 gauge.measured(space, None);
             };
             measure(before);
-            let mut limit = SpaceLimit::new(|_: u64| io::Result::Ok(()), &gauge);
+            let mut limit = Allowance::new(&gauge).limit(|_: u64| io::Result::Ok(()));
             measure(during);
             assert_eq!(limit.advance(1).is_ok(), goes_on, "{before} {during}");
         }

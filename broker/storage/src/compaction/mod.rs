@@ -126,6 +126,8 @@ pub struct Compacted<D: Dir> {
     pub(crate) bases: Vec<Offset>,
     /// The offsets of the transaction markers that were removed.
     pub(crate) removed_markers: Vec<Offset>,
+    /// The end of the last batch that lost an expired tombstone or marker, or zero.
+    pub(crate) purged: Offset,
     pub(crate) history: u64,
 }
 
@@ -151,6 +153,13 @@ impl<D: Dir> Compaction<D> {
             may_remove_tombstones: false,
             ..self
         }
+    }
+
+    /// Merges segments only up to `bytes`, for a disk that has no room for larger ones.
+    #[must_use]
+    pub fn with_segments_up_to(mut self, bytes: u64) -> Self {
+        self.config.segment_bytes = self.config.segment_bytes.min(bytes);
+        self
     }
 
     /// Reads the dirty records and maps each key to its latest offset, using at most `memory`
@@ -321,6 +330,7 @@ impl<D: Dir> Rewriting<D> {
             segment: output.segment,
             bases,
             removed_markers: output.removed_markers,
+            purged: output.purged,
             history,
         })
     }
@@ -366,6 +376,9 @@ impl<D: Dir> Rewriting<D> {
                 true => self.retained_part_of_marker(&batch)?,
                 false => self.retained_part(&batch)?,
             };
+            if self.is_past_horizon(&batch) && !matches!(stays, Retained::Unchanged) {
+                output.purged = reached;
+            }
             match stays {
                 Retained::Unchanged => output.push(batch.as_bytes(), epoch)?,
                 Retained::Rewritten(bytes) => output.push(&bytes, epoch)?,
@@ -461,6 +474,7 @@ pub(crate) struct Output<D: Dir> {
     run_limit: usize,
     gap: Option<Gap>,
     removed_markers: Vec<Offset>,
+    purged: Offset,
     written: Timestamp,
     config: LogConfig,
 }
@@ -474,6 +488,7 @@ impl<D: Dir> Output<D> {
             run_limit: RUN_BYTES,
             gap: None,
             removed_markers: Vec::new(),
+            purged: Offset::ZERO,
             config: LogConfig {
                 preallocate: false,
                 ..config.clone()

@@ -1,6 +1,7 @@
 //! Compaction of a log on a simulated disk, round by round.
 
 mod consumers;
+mod full_disk;
 mod histories;
 mod idle;
 mod transactions;
@@ -291,4 +292,50 @@ fn what_comes_after_an_unclean_cut_is_new_again_also_after_a_restart() {
             "{restarts}: a deleted key is back: {left:?}"
         );
     }
+}
+
+#[test]
+fn a_log_knows_how_far_it_may_have_lost_tombstones() {
+    let dir = SimDir::new(1);
+    let (mut log, _) = open(&dir, CheckpointedState::default());
+    fill(&mut log, 1, 5);
+    append(&mut log, &[(Some(1), None)], None, 1);
+    fill(&mut log, 2, 30);
+    for (now, purged) in [(10, 0), (10 + DELETE_RETENTION, 6)] {
+        assert!(compact(&mut log, now));
+        assert_eq!(log.purged(), Offset(purged), "at {now}");
+    }
+    let known = CheckpointedState {
+        high_watermark: log.close().unwrap(),
+        ..CheckpointedState::default()
+    };
+    assert_eq!(open(&dir, known).0.purged(), known.high_watermark);
+}
+
+/// A directory was copied over an older copy of itself.
+#[test]
+fn segments_that_linger_beside_their_merged_one_are_set_aside() {
+    let dir = SimDir::new(1);
+    let (mut log, _) = open(&dir, CheckpointedState::default());
+    fill(&mut log, 1, 60);
+    let (files, segments) = (log.dir().clone(), log.segments());
+    let older = segments.iter().map(|segment| {
+        let name = file_name(segment.base_offset, LOG);
+        (files.read_file(&name).unwrap().unwrap(), name)
+    });
+    let older: Vec<_> = older.collect();
+    assert!(compact(&mut log, 10));
+    let (records, merged) = (read(&log, Offset(0), Offset(60)), log.segments().len());
+    log.close().unwrap();
+    for (bytes, name) in older {
+        if files.read_file(&name).unwrap().is_none() {
+            crate::write_atomically(&files, &name, &bytes).unwrap();
+        }
+    }
+    let (log, recovery) = open(&dir, CheckpointedState::default());
+    assert_eq!((recovery.corruption, recovery.range), (None, None));
+    assert_eq!(read(&log, Offset(0), Offset(60)), records);
+    let names = files.list().unwrap().into_iter().map(|entry| entry.name);
+    let set_aside = names.filter(|name| name.ends_with(".damaged")).count();
+    assert!(set_aside > 0 && set_aside == segments.len() - merged);
 }

@@ -120,6 +120,12 @@ impl SpaceGauge {
         reached.map_or(SpaceLevel::Ample, |(level, _)| level)
     }
 
+    /// Returns how many bytes can be written before the disk is [exhausted](SpaceLevel::Exhausted).
+    pub fn room(&self) -> u64 {
+        let [exhausted, ..] = &self.limits;
+        (exhausted.load(Ordering::Relaxed)).saturating_sub(self.used())
+    }
+
     /// Returns whether `bytes` can be written without touching the reserve.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.level_after(bytes) < SpaceLevel::Full

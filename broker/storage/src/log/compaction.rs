@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
-use super::deleted::deleted_name;
+use super::deleted::keep_linked;
 use super::producers::remove_snapshots;
 use crate::checkpoint::compacted;
 use crate::compaction::plan::{Candidate, DirtyBytes, Plan, plan};
@@ -21,10 +21,26 @@ use crate::segment::{CLEANED, INDEX, LOG, SWAP, Segment, TIME_INDEX, file_name};
 
 const COMPACT: &str = "compact";
 
+/// On a full disk, a log is compacted once one in this many of its bytes is dirty.
+const DIRTY_SHARE_WHEN_FULL: u32 = 20;
+/// A smaller active segment is not worth rolling for its space.
+const MIN_ROLLED_WHEN_FULL: u64 = 1024 * 1024;
+
 impl<D: Dir> Log<D> {
     /// Returns the offset up to which the log is compacted.
     pub fn cleaned(&self) -> Offset {
         self.cleaned
+    }
+
+    /// Returns an offset from which on no tombstone or transaction marker has been removed. The
+    /// records below it are committed.
+    pub fn purged(&self) -> Offset {
+        self.purged.min(self.end_offset())
+    }
+
+    /// Notes that batches are copied from a log that is purged up to `offset`.
+    pub fn inherit_purged(&mut self, offset: Offset) {
+        self.purged = self.purged.max(offset);
     }
 
     /// Returns how many bytes of the segments that can be compacted now have not been compacted
@@ -47,11 +63,15 @@ impl<D: Dir> Log<D> {
             })
             .collect();
         let until = until.min(self.flushed.end);
-        plan(&candidates, &self.config, self.cleaned, until, now)
+        let mut plan = plan(&candidates, &self.config, self.cleaned, until, now);
+        // Nothing is appended to a full disk, so the log would never reach its dirty ratio.
+        let share = plan.dirty_bytes.ratio() * f64::from(DIRTY_SHARE_WHEN_FULL);
+        plan.is_due |= share >= 1.0 && self.is_disk_full();
+        plan
     }
 
-    /// Rolls the active segment if it is older than `max.compaction.lag.ms` or holds expired
-    /// tombstones, and returns whether it did. The active segment is never compacted, and otherwise
+    /// Rolls the active segment if it is older than `max.compaction.lag.ms`, holds expired
+    /// tombstones or is large on a full disk, and returns whether it did. The active segment is never compacted, and otherwise
     /// only an append would roll it.
     ///
     /// # Errors
@@ -62,9 +82,14 @@ impl<D: Dir> Log<D> {
         }
         self.usable()?;
         let active = self.segments.active();
+        let is_large = || {
+            let share = self.size_bytes() / u64::from(DIRTY_SHARE_WHEN_FULL);
+            active.size >= share.max(MIN_ROLLED_WHEN_FULL)
+        };
         let is_due = active.first_time().is_some_and(|first| {
             now.millis_since(first) > self.config.max_compaction_lag_ms
                 || active.horizon.has_passed(now)
+                || (self.is_disk_full() && is_large())
         });
         if is_due {
             let base = active.next;
@@ -163,16 +188,14 @@ impl<D: Dir> Log<D> {
         let sources: Vec<_> = sources.flat_map(Segment::files).collect();
         let mut aborted = self.aborted.share_below(end);
         let is_delayed = self.delay_deletion();
-        let removes_markers = !compacted.removed_markers.is_empty();
+        let (removes_markers, purged) = (!compacted.removed_markers.is_empty(), compacted.purged);
         let (is_listed, start) = (self.config.index_checksums, self.start.at);
         let release = self.plan_release(compacted.segment.base..=compacted.bases[count - 1]);
         self.defer(COMPACT, move |dir| {
             release()?;
             for base in compacted.bases.iter().filter(|_| is_delayed) {
-                // The swap needs the old names, so link. Compaction must go on without hard links.
-                if let Err(cause) = dir.link(&file_name(*base, LOG), dir, &deleted_name(*base)) {
-                    tracing::debug!(dir = dir.path(), %cause, "a compacted segment is not kept");
-                }
+                // The swap needs the old names.
+                keep_linked(dir, *base);
             }
             // Reads use the old files until the job is applied, after they have lost their names.
             for file in sources {
@@ -190,6 +213,7 @@ impl<D: Dir> Log<D> {
                 if removes_markers {
                     log.producers.indexes_changed(&log.aborted);
                 }
+                log.purged = log.purged.max(purged);
                 // Invalidate reads planned against the old files.
                 log.history += 1;
                 // Closing a deleted file frees its blocks, which can wait for the disk.

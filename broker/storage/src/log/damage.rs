@@ -3,7 +3,7 @@
 //! Whoever meets bad bytes only *suspects* an offset. A *survey* of its segment then finds the
 //! exact ranges, which [`repair`](super::repair) fetches from other replicas.
 //!
-//! Invariant: a damaged log is not compacted, and retention stops at the damage.
+//! Invariant: a damaged log is not compacted, and retention stops at the damage unless the disk is full.
 
 use std::io;
 use std::ops::{ControlFlow, Range};

@@ -222,11 +222,17 @@ impl<D: Dir> Log<D> {
 
     /// Returns how many closed segments are past retention, and what they hold. Changes nothing.
     pub fn expired(&self, now: Now, high_watermark: Offset) -> Option<(usize, Deletion)> {
+        // A damaged segment's age is uncertain, so it waits for its repair. On a full disk the repair
+        // may wait for space, and the segment counts as no older than its last write instead.
+        let damaged_at = self.damaged_at().filter(|_| !self.is_disk_full());
+        let newest = |segment: &Segment<D>| match segment.is_damaged() {
+            true => segment.newest().max(Some(segment.written())),
+            false => segment.confirmed_newest(),
+        };
         retention::expired(
-            &self.candidates(Segment::confirmed_newest),
+            &self.candidates(newest),
             &self.config,
-            // A damaged segment's age and size are unknown.
-            high_watermark.min(self.damaged_at().unwrap_or(high_watermark)),
+            high_watermark.min(damaged_at.unwrap_or(high_watermark)),
             self.start.at,
             now.wall,
         )

@@ -64,7 +64,7 @@ pub struct FoundRecords {
     pub aborted: Vec<EndedTransaction>,
 }
 
-pub(super) fn header_at<F: DirFile>(
+pub(crate) fn header_at<F: DirFile>(
     log: &F,
     position: u64,
     size: u64,

@@ -1,0 +1,184 @@
+//! Splits closed segments, so that a full disk has room to compact them one at a time.
+//!
+//! A segment's tail is copied to a new segment and then cut off, which needs room for that tail only.
+//!
+//! Invariant: every batch is durable in at least one file throughout. After a crash, recovery sets
+//! the second copy of a tail aside.
+
+use std::io;
+
+use kuorum_protocol::Offset;
+
+use super::Log;
+use super::compaction::swap_files;
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::compaction::{CompactionError, Output, Pace, Source, discard};
+use crate::config::LogConfig;
+use crate::disk::dir::{Dir, DirFile};
+use crate::error::LogError;
+use crate::segment::holes::Boundary;
+use crate::segment::scan::{Scan, Step};
+use crate::segment::{CLEANED, Segment, SegmentError};
+
+/// The splitting of one segment, from [`Log::plan_split`]. It runs without the log's lock.
+#[derive(Debug)]
+pub struct Split<D: Dir> {
+    dir: D,
+    config: LogConfig,
+    epochs: LeaderEpochs,
+    history: u64,
+    /// What is left of the segment.
+    source: Source<D>,
+    max_bytes: u64,
+    /// Where the remaining tails begin, once the segment has been scanned.
+    starts: Option<Vec<Boundary>>,
+}
+
+/// A copy of a segment's last batches, for [`Log::install_tail`].
+#[derive(Debug)]
+pub struct SplitTail<D: Dir> {
+    segment: Segment<D>,
+    source_base: Offset,
+    position: u64,
+    history: u64,
+}
+
+impl<D: Dir> Split<D> {
+    /// Returns the base offset of the segment.
+    pub fn base(&self) -> Offset {
+        self.source.base
+    }
+
+    /// Copies the next tail, or returns `None` if what is left is small enough or a single batch.
+    /// The previous tail must have been installed.
+    ///
+    /// # Errors
+    /// If the log cannot be read or the write fails. Partial output is removed.
+    pub fn next(&mut self, mut pace: impl Pace) -> Result<Option<SplitTail<D>>, CompactionError> {
+        if self.starts.is_none() {
+            self.starts = Some(self.find_starts()?);
+        }
+        let Some(start) = self.starts.as_mut().and_then(Vec::pop) else {
+            return Ok(None);
+        };
+        let segment = self.copy_from(start, &mut pace);
+        let tail = SplitTail {
+            segment: segment.inspect_err(|_| discard(&self.dir, start.offset))?,
+            source_base: self.source.base,
+            position: start.position,
+            history: self.history,
+        };
+        (self.source.next, self.source.size) = (start.offset, start.position);
+        self.history += 1;
+        Ok(Some(tail))
+    }
+
+    fn find_starts(&self) -> Result<Vec<Boundary>, CompactionError> {
+        let mut scan = Scan::new(&*self.source.log, 0, self.source.size);
+        let (mut starts, mut begun, mut reached) = (Vec::new(), 0, self.source.base);
+        loop {
+            let header = match scan.next_header()? {
+                Step::End if reached == self.source.next => return Ok(starts),
+                Step::Batch(header) if header.view().base_offset() == reached => header,
+                _ => return Err(CompactionError::Damaged(reached)),
+            };
+            if header.position > begun && header.position + header.size - begun > self.max_bytes {
+                begun = header.position;
+                starts.push(Boundary::new(reached, begun));
+            }
+            reached = header.view().next_offset();
+        }
+    }
+
+    fn copy_from(
+        &self,
+        start: Boundary,
+        pace: &mut impl Pace,
+    ) -> Result<Segment<D>, CompactionError> {
+        let segment = Segment::create_as(&self.dir, start.offset, CLEANED, self.source.written)?;
+        let mut output = Output::new(segment, &self.config);
+        let mut scan = Scan::uncached(&*self.source.log, self.source.size);
+        scan.step_back(start.position);
+        let mut reached = start.offset;
+        loop {
+            let batch = match scan.next_batch()? {
+                Step::End if reached == self.source.next => break,
+                Step::Batch(batch) if batch.base_offset() == reached => batch,
+                _ => return Err(CompactionError::Damaged(reached)),
+            };
+            reached = batch.next_offset();
+            pace.advance(batch.size() as u64)?;
+            let epoch = self.epochs.epoch_of(&batch);
+            output.push(batch.as_bytes(), epoch.unwrap_or(batch.leader_epoch()))?;
+        }
+        output.finish()?;
+        Ok(output.segment)
+    }
+}
+
+impl<D: Dir> Log<D> {
+    /// Plans the splitting of the first closed and flushed segment that begins in `bases` and is
+    /// larger than `max_bytes`.
+    pub fn plan_split(&self, bases: std::ops::Range<Offset>, max_bytes: u64) -> Option<Split<D>> {
+        if self.usable().is_err() || self.damaged_at().is_some() {
+            return None;
+        }
+        let mut closed = self.segments.iter().take(self.segments.len() - 1);
+        let segment = closed.find(|segment| {
+            bases.contains(&segment.base)
+                && segment.next <= self.flushed.end
+                && segment.size > max_bytes
+        })?;
+        Some(Split {
+            dir: self.dir.clone(),
+            config: self.config.clone(),
+            epochs: self.epochs.known().clone(),
+            history: self.history,
+            source: Source::of(segment),
+            max_bytes,
+            starts: None,
+        })
+    }
+
+    /// Durably makes `tail` a segment, and cuts its batches off their old one. Like a truncation, this
+    /// syncs under the lock. Returns `false`, and discards the tail, if the log has changed meanwhile.
+    ///
+    /// # Errors
+    /// `Corrupt` or `Storage`.
+    pub fn install_tail(&mut self, tail: SplitTail<D>) -> Result<bool, LogError> {
+        self.finish_jobs()?;
+        let is_valid = tail.history == self.history && self.damaged_at().is_none();
+        let at = self.segments.position_of(&[tail.source_base]);
+        let Some(at) = at.filter(|_| is_valid) else {
+            discard(&self.dir, tail.segment.base);
+            return Ok(false);
+        };
+        self.history += 1;
+        let installed = self.try_install_tail(at, tail);
+        installed.map_err(|error| self.fail_segment("split a segment", error))?;
+        Ok(true)
+    }
+
+    fn try_install_tail(&mut self, at: usize, tail: SplitTail<D>) -> Result<(), SegmentError> {
+        self.release_journal()?;
+        let start = tail.segment.base;
+        let head = self.segments.holding_mut(tail.source_base);
+        shorten_indexes(head, Boundary::new(start, tail.position))?;
+        let segment = swap_files(&self.dir, tail.segment, CLEANED, &[])?;
+        // There is no room for the copy that would protect responses in flight.
+        head.protected = 0;
+        let truncated = head.truncate(&self.dir, start);
+        let closed = truncated.and_then(|()| Ok(head.close()?));
+        self.segments.replace(at + 1, 0, [segment]);
+        closed
+    }
+}
+
+/// Older releases would take an index entry beyond the next segment's base for damage.
+fn shorten_indexes<D: Dir>(segment: &mut Segment<D>, end: Boundary) -> io::Result<()> {
+    segment.offsets.truncate_to_size(end.position)?;
+    segment.times.truncate(end.offset)?;
+    let [_, offsets, times] = segment.files();
+    offsets.sync_data()?;
+    times.sync_data()
+}
