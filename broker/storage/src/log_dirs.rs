@@ -484,7 +484,8 @@ impl<D: Dir> LogDirs<D> {
         let health = Arc::clone(&directory.health);
         let known = directory.check_start(found);
         let known = known.map_err(|cause| directory.fail("open", cause))?;
-        let (mut log, mut recovery) = Log::open_in(found.dir.clone(), config, known, now, health)?;
+        let dir = found.dir.clone().pinned_in(&directory.dir);
+        let (mut log, mut recovery) = Log::open_in(dir, config, known, now, health)?;
         for name in &recovery.rebuilt {
             directory.note_rebuilt(&found.dir, name);
         }
@@ -554,9 +555,33 @@ impl<D: Dir> LogDirs<D> {
         has_room
     }
 
-    /// Creates a new partition's directory and opens its empty log. Uses the preferred log
-    /// directory ([`Self::prefer`]), or else the online one with the fewest partitions, avoiding
-    /// hung disks. The log becomes durable with its first flush ([`Log::is_named`]).
+    /// Chooses the log directory for a new log: the preferred one ([`Self::prefer`]), or else the
+    /// online one with the fewest partitions, avoiding hung and full disks. `planned` counts the logs
+    /// that a directory is about to get. Does no I/O, and returns `None` if no directory works.
+    pub fn choose(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        planned: impl Fn(DirectoryId) -> u64,
+    ) -> Option<DirectoryId> {
+        let working = self.directories.iter();
+        let working = working.filter(|directory| directory.health.check().is_ok());
+        let preferred = self.preferred.lock().remove(&(topic.to_owned(), partition));
+        let rank = |directory: &&Directory<D>| {
+            let partitions = directory.partitions.load(Ordering::Relaxed) + planned(directory.id);
+            let is_hung = directory.dir.is_hung();
+            let is_full = directory.dir.space_level() >= crate::SpaceLevel::Full;
+            (
+                is_hung,
+                Some(directory.id) != preferred,
+                is_full,
+                partitions,
+            )
+        };
+        working.min_by_key(rank).map(|directory| directory.id)
+    }
+
+    /// Creates a log in the directory that [`Self::choose`] returns.
     ///
     /// # Errors
     /// `Storage`, also when no directory works.
@@ -568,25 +593,29 @@ impl<D: Dir> LogDirs<D> {
         config: LogConfig,
         now: Now,
     ) -> Result<(DirectoryId, Log<D>), LogError> {
-        let working = self
-            .directories
-            .iter()
-            .filter(|directory| directory.health.check().is_ok());
+        let chosen = self.choose(topic, partition, |_| 0);
+        let directory = chosen.unwrap_or(self.directories[0].id);
+        let log = self.create_log_in(directory, topic, partition, topic_id, config, now)?;
+        Ok((directory, log))
+    }
+
+    /// Creates a new partition's directory and opens its empty log. The log becomes durable with its
+    /// first flush ([`Log::is_named`]).
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn create_log_in(
+        &self,
+        directory: DirectoryId,
+        topic: &str,
+        partition: PartitionIndex,
+        topic_id: TopicId,
+        config: LogConfig,
+        now: Now,
+    ) -> Result<Log<D>, LogError> {
+        let directory = self.directory(directory)?;
+        directory.health.check()?;
         let key = (topic.to_owned(), partition);
-        let preferred = self.preferred.lock().remove(&key);
-        let is_preferred = |directory: &Directory<D>| Some(directory.id) == preferred;
-        let fewest = |directory: &&Directory<D>| {
-            let partitions = directory.partitions.load(Ordering::Relaxed);
-            let is_hung = directory.dir.is_hung();
-            let is_full = directory.dir.space_level() >= crate::SpaceLevel::Full;
-            (is_hung, !is_preferred(directory), is_full, partitions)
-        };
-        let Some(directory) = working.min_by_key(fewest) else {
-            let first = &self.directories[0];
-            first.health.check()?;
-            let cause = io::ErrorKind::NotFound.into();
-            return Err(StorageFailure::new(first.dir.path(), "create a log", cause).into());
-        };
         let name = directory_name(topic, partition);
         let is_told_of = {
             let listed = directory.listed.lock();
@@ -602,10 +631,11 @@ impl<D: Dir> LogDirs<D> {
             _ => directory.fail("create a log", cause),
         })?;
         let health = Arc::clone(&directory.health);
+        let dir = dir.pinned_in(&directory.dir);
         let (mut log, _) = Log::open_in(dir, config, CheckpointedState::default(), now, health)?;
         log.use_journal(&directory.journal, &name, topic_id);
         directory.partitions.fetch_add(1, Ordering::Relaxed);
-        Ok((directory.id, log))
+        Ok(log)
     }
 
     fn make_partition(

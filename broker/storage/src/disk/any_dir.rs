@@ -1,6 +1,6 @@
 //! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
 //!
-//! Each call is forwarded exactly once, except for a read that meets a bad block. The cost per
+//! Each call is forwarded exactly once, except if it meets a bad block or a vanished directory. The cost per
 //! system call is one dynamic dispatch, plus tracking the operation in [`DiskActivity`].
 
 use std::any::Any;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kuorum_protocol::Timestamp;
+use parking_lot::Mutex;
 
 use crate::disk::activity::DiskActivity;
 use crate::disk::bad_blocks;
@@ -19,13 +20,18 @@ use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::disk::space::{Space, SpaceLevel};
 use crate::disk::space_wait::SpaceWaitGuard;
 use crate::disk::spare;
+use crate::meta_properties::META_PROPERTIES;
 
 /// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
 #[derive(Clone, Debug)]
 pub struct AnyDir {
     inner: Arc<dyn Directory>,
     activity: Arc<DiskActivity>,
+    pinned_in: Option<Arc<Parent>>,
 }
+
+/// The log directory in which a directory is [pinned](Dir::pinned_in), until it is unpinned.
+type Parent = Mutex<Option<Arc<dyn Directory>>>;
 
 /// A type-erased open file.
 #[derive(Debug)]
@@ -148,6 +154,7 @@ impl AnyDir {
         Self {
             inner: Arc::new(dir),
             activity: Arc::default(),
+            pinned_in: None,
         }
     }
 
@@ -174,6 +181,40 @@ impl AnyDir {
     pub fn wait_when_full(&self) -> Option<SpaceWaitGuard> {
         let dir = super::dir::RealDir::new(self.as_path()?);
         Some(self.activity.space_wait.enable(dir))
+    }
+
+    /// Runs `operation`, and once more if it found the directory gone and that could be created again.
+    fn in_existing<R>(&self, operation: impl Fn() -> io::Result<R>) -> io::Result<R> {
+        match operation() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.recreate()? => {
+                operation()
+            }
+            result => result,
+        }
+    }
+
+    /// Returns whether the directory is pinned, and exists now.
+    fn recreate(&self) -> io::Result<bool> {
+        let parent = self.pinned_in.as_ref().map(|parent| parent.lock());
+        let Some(Some(parent)) = parent.as_deref() else {
+            return Ok(false);
+        };
+        // If the whole log directory is gone, its disk may be unmounted.
+        if self
+            .activity
+            .track(|| parent.open(META_PROPERTIES))
+            .is_err()
+        {
+            return Ok(false);
+        }
+        if Dir::create(self)? {
+            tracing::error!(
+                dir = Dir::path(self),
+                "a partition's directory has vanished; its files will be repaired"
+            );
+            Dir::sync_parent(self)?;
+        }
+        Ok(true)
     }
 
     fn opened(&self, inner: Box<dyn DirFile>) -> AnyFile {
@@ -210,6 +251,18 @@ impl Dir for AnyDir {
         Self {
             inner: self.inner.subdirectory(name),
             activity: Arc::clone(&self.activity),
+            pinned_in: None,
+        }
+    }
+
+    fn pinned_in(self, parent: &Self) -> Self {
+        let pinned_in = Some(Arc::new(Mutex::new(Some(Arc::clone(&parent.inner)))));
+        Self { pinned_in, ..self }
+    }
+
+    fn unpin(&self) {
+        if let Some(parent) = &self.pinned_in {
+            *parent.lock() = None;
         }
     }
 
@@ -222,7 +275,7 @@ impl Dir for AnyDir {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        self.activity.track(|| self.inner.list())
+        self.in_existing(|| self.activity.track(|| self.inner.list()))
     }
 
     fn open(&self, name: &str) -> io::Result<AnyFile> {
@@ -231,8 +284,8 @@ impl Dir for AnyDir {
     }
 
     fn create_file(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.activity.track_write(|| self.inner.create_file(name))?;
-        Ok(self.opened(opened))
+        let create = || self.activity.track_write(|| self.inner.create_file(name));
+        Ok(self.opened(self.in_existing(create)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -255,7 +308,7 @@ impl Dir for AnyDir {
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_once(|| self.activity.track_sync(|| self.inner.sync()))
+        self.in_existing(|| sync_once(|| self.activity.track_sync(|| self.inner.sync())))
     }
 
     fn sync_parent(&self) -> io::Result<()> {

@@ -83,6 +83,14 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     fn sync_parent(&self) -> io::Result<()>;
     /// Takes the exclusive lock called `name`. Returns `None` if it is already held.
     fn lock(&self, name: &str) -> io::Result<Option<Self::Lock>>;
+    /// Returns a handle that creates this directory again if it vanishes from the log directory
+    /// `parent`. Its files then count as deleted, and the other logs are not affected.
+    #[must_use]
+    fn pinned_in(self, _parent: &Self) -> Self {
+        self
+    }
+    /// Ends [`Self::pinned_in`] for all clones, before the directory is renamed or removed on purpose.
+    fn unpin(&self) {}
     /// Returns whether a watchdog considers the disk hung.
     fn is_hung(&self) -> bool {
         false
