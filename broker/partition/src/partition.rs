@@ -12,6 +12,7 @@ mod closing;
 mod effects;
 mod error;
 mod following;
+mod history;
 mod loading;
 mod maintenance;
 mod mirror;
@@ -36,6 +37,7 @@ use kuorum_protocol::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, PartitionIndex, TopicId,
 };
 use kuorum_replication::follower::{LogView, TruncationAction};
+use kuorum_replication::history::Source;
 use kuorum_replication::mirror::{Mirror, MirrorMode, Rejoin};
 use kuorum_replication::{Assignment, Follower, IsrReply, Leader, ReplicationSettings, Waiters};
 use kuorum_storage::salvage::SalvageOutcome;
@@ -117,6 +119,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// it either was the leader or completed the divergence check as a follower. Only epochs since
     /// the broker started count.
     reconciled_epoch: Option<LeaderEpoch>,
+    /// The leader from which this process began to copy into an empty log.
+    copied_from: Option<Source>,
     /// The log's offsets as they were just before a disk failure. They are saved here because a log
     /// that failed during a truncation can no longer report its offsets reliably.
     offsets_before_failure: Option<LogView>,
@@ -185,6 +189,7 @@ impl<D: Dir, T> Partition<D, T> {
             salvager: None,
             salvage_policy: SalvagePolicy::default(),
             reconciled_epoch: None,
+            copied_from: None,
             offsets_before_failure: None,
             archive: None,
             loading: false,
@@ -387,6 +392,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.leave_role(assignment, fx);
         let mut follower = Follower::new(leader, assignment.leader_epoch, self.generation)
             .after_unclean(assignment.last_unclean_epoch);
+        if self.reconciled_epoch.is_none() {
+            follower = follower.unchecked();
+        }
         let me = self.identity.me;
         let counted_on = assignment.isr.contains(&me) || assignment.elr.contains(&me);
         let view = self.log_view();

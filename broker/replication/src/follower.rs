@@ -1,5 +1,5 @@
 //! The follower's state for one partition: truncate to where the log diverges from the leader's,
-//! then fetch.
+//! compare the last batch if the log was just opened, then fetch.
 //!
 //! Invariant: every new leader epoch starts in the `Truncating` phase, even under the same leader
 //! (KAFKA-7164). A response is ignored if the leader epoch or the log end has changed, or the log
@@ -33,8 +33,10 @@ pub struct Ticket {
     /// A counter that is incremented whenever the follower's log is truncated or discarded, so that
     /// responses to earlier requests can be recognized as stale.
     pub generation: u64,
-    /// The fetch offset, or −1 for an `OffsetsForLeaderEpoch` request.
+    /// The log end at the time of a fetch, or −1 for an `OffsetsForLeaderEpoch` request.
     pub offset: Offset,
+    /// Whether the fetch asks for the log's last batch again, to compare it with the leader's.
+    pub compares: bool,
     /// The epoch that an `OffsetsForLeaderEpoch` request asks about, or the last fetched epoch that
     /// a fetch carries; −1 if there is none.
     pub epoch: LeaderEpoch,
@@ -112,6 +114,16 @@ enum Phase {
     Fetching,
 }
 
+/// Whether the local log has the leader's history, as far as their leader epochs agree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum History {
+    /// The log was just opened, and may be a snapshot.
+    Unchecked,
+    /// Records of another history were truncated, and more may precede them.
+    Differs,
+    Same,
+}
+
 /// The state of one follower replica during one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Follower {
@@ -119,6 +131,7 @@ pub struct Follower {
     leader_epoch: LeaderEpoch,
     last_unclean_epoch: Option<LeaderEpoch>,
     phase: Phase,
+    history: History,
     generation: u64,
     not_before: Monotonic,
 }
@@ -139,6 +152,7 @@ impl Follower {
             leader_epoch,
             last_unclean_epoch: None,
             phase: Self::first_phase(),
+            history: History::Same,
             generation: generation + 1,
             not_before: Monotonic::default(),
         }
@@ -162,6 +176,13 @@ impl Follower {
     #[must_use]
     pub fn after_unclean(mut self, last_unclean_epoch: Option<LeaderEpoch>) -> Self {
         self.last_unclean_epoch = last_unclean_epoch;
+        self
+    }
+
+    /// Makes the follower compare its last batch with the leader's before it appends.
+    #[must_use]
+    pub fn unchecked(mut self) -> Self {
+        self.history = History::Unchecked;
         self
     }
 
@@ -210,6 +231,13 @@ impl Follower {
         self.phase == Phase::Truncating
     }
 
+    /// Returns whether the log was found to have another history than the leader's. Whatever is
+    /// truncated from it may then have been committed.
+    #[must_use]
+    pub fn has_other_history(&self) -> bool {
+        self.history == History::Differs
+    }
+
     /// Returns the next request to send. With `Flushed` durability the follower does not fetch
     /// until everything fetched so far is flushed, because the leader takes the next fetch as
     /// confirmation that those records are stored.
@@ -232,16 +260,24 @@ impl Follower {
                     return FollowerStep::Nothing;
                 }
                 let last_fetched_epoch = self.last_fetched_epoch(log);
+                let compares = self.must_compare(log);
                 FollowerStep::Fetch {
                     leader: self.leader,
-                    offset: log.log_end,
+                    offset: log.log_end.plus(-i64::from(compares)),
                     last_fetched_epoch,
                     current_leader_epoch: self.leader_epoch,
                     log_start: log.log_start,
-                    ticket: self.ticket(log.log_end, last_fetched_epoch),
+                    ticket: Ticket {
+                        compares,
+                        ..self.ticket(log.log_end, last_fetched_epoch)
+                    },
                 }
             }
         }
+    }
+
+    fn must_compare(&self, log: &LogView) -> bool {
+        self.history != History::Same && log.log_start < log.log_end
     }
 
     #[cfg_attr(feature = "mutations", without(FollowerReportsUnflushed => false))]
@@ -288,8 +324,35 @@ impl Follower {
         if ticket.offset == Offset::UNKNOWN && self.phase != Phase::Truncating {
             return TruncationAction::None; // This duplicates a response that was already handled.
         }
+        if log.latest_epoch > Some(self.leader_epoch) {
+            // The controllers have not started that epoch yet, so this log is not of their history.
+            let end = own_end_of(self.leader_epoch).map_or(log.log_start, |(_, end)| end);
+            return self.on_other_history(end, log);
+        }
         self.generation += 1;
         self.truncation_by_epochs(response, log, own_end_of)
+    }
+
+    /// Handles proof that the leader epochs from offset `start` on are of another history. The
+    /// earlier ones are then checked in the same way.
+    pub fn on_other_history(&mut self, start: Offset, log: &LogView) -> TruncationAction {
+        self.generation += 1;
+        (self.phase, self.history) = (Phase::Truncating, History::Differs);
+        match start > log.log_start {
+            true => TruncationAction::To(start),
+            false => TruncationAction::Restart(Offset::ZERO),
+        }
+    }
+
+    /// Ends the comparison, because the last batches are equal or cannot be compared.
+    pub fn on_same_history(&mut self) {
+        self.generation += 1;
+        self.history = History::Same;
+    }
+
+    /// Notes that the log is discarded, because it has [missed a purge](crate::history::Source).
+    pub fn on_outdated(&mut self) {
+        self.generation += 1;
     }
 
     /// Finds the truncation point from leader epochs, because the high watermark does not show
@@ -344,7 +407,7 @@ impl Follower {
 
     /// Handles a fetch response without divergence, whether or not it has records.
     pub fn on_fetched(&mut self) {
-        self.phase = Phase::Fetching;
+        (self.phase, self.history) = (Phase::Fetching, History::Same);
     }
 
     /// Handles a failed request to the leader. The caller must first check with `is_current` that
@@ -362,6 +425,17 @@ impl Follower {
                 self.generation += 1;
                 self.phase = Phase::Fetching;
                 TruncationAction::Restart(start)
+            }
+            // The leader no longer has the batch to compare on its disk.
+            FetchFailure::OutOfRange {
+                leader_log_start: Some(start),
+            } if start == log.log_end && self.must_compare(log) => {
+                self.on_same_history();
+                TruncationAction::None
+            }
+            FetchFailure::MovedToArchive if self.must_compare(log) => {
+                self.on_same_history();
+                TruncationAction::None
             }
             // The fetch offset is out of range, either because the local log is longer than the
             // leader's or for an unknown reason. Ask the leader again where the two logs diverge.
@@ -421,6 +495,7 @@ impl Follower {
             leader_epoch: self.leader_epoch,
             generation: self.generation,
             offset,
+            compares: false,
             epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN),
         }
     }

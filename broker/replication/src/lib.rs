@@ -17,6 +17,7 @@ pub mod follower_progress;
 pub mod acks;
 pub mod archive;
 pub mod follower;
+pub mod history;
 pub mod loading;
 pub mod mirror;
 

@@ -57,7 +57,7 @@ pub use log::read_plan::{ReadPlan, UnvalidatedRead};
 pub use log::repair;
 pub use log::{
     AppendInfo, Backlog, BacklogScan, CheckpointedState, FileJob, Log, ProducerScan, RecoveryPoint,
-    ScannedProducers, SegmentInfo, Verification, Verified,
+    ScannedProducers, SegmentInfo, Split, SplitTail, Verification, Verified,
 };
 pub use log_dirs::kafka::{KafkaDirectory, check_not_kafka};
 pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, RestorableLog, Stray};

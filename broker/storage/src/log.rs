@@ -18,6 +18,7 @@ use crate::checkpoint::mark::Start;
 use crate::config::LogConfig;
 use crate::disk::dir::Dir;
 use crate::disk::health::DirHealth;
+use crate::disk::space::SpaceLevel;
 use crate::error::{LogError, StorageFailure, is_transient};
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::ProducerStates;
@@ -44,6 +45,7 @@ mod read;
 pub(crate) mod read_plan;
 pub mod repair;
 mod retention;
+mod split;
 mod transactions;
 mod truncate;
 
@@ -57,6 +59,7 @@ pub use job::FileJob;
 use journal::Journaled;
 pub use outcome_check::OutcomeCheck;
 use producers::Producers;
+pub use split::{Split, SplitTail};
 
 /// Checkpointed state that is known before a log is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +109,8 @@ pub struct Log<D: Dir> {
     producers: Producers,
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
+    /// See [`Self::purged`]. It is not stored, so an opened log assumes the worst.
+    purged: Offset,
     aborted: AbortedIndex<D>,
     deleted: DeletedFiles,
     /// The disk work that is planned, or running without the lock.
@@ -161,6 +166,8 @@ impl<D: Dir> Log<D> {
         let mut newest_first = opened.segments.iter().rev();
         let latest = newest_first.find_map(|segment| segment.max_timestamp);
         let cut_back_to = opened.recovery.cut_back_to.unwrap_or(known.cleaned);
+        let committed = opened.recovery.high_watermark(known.high_watermark);
+        let cleaned = known.cleaned.min(cut_back_to).min(opened.flushed.end);
         let mut log = Self {
             dir,
             config,
@@ -173,7 +180,8 @@ impl<D: Dir> Log<D> {
             journaled: None,
             epochs: opened.epochs,
             producers: opened.producers,
-            cleaned: known.cleaned.min(cut_back_to).min(opened.flushed.end),
+            cleaned,
+            purged: committed.min(opened.flushed.end).max(cleaned),
             aborted: opened.aborted,
             deleted: DeletedFiles::Unknown,
             job: None,
@@ -276,6 +284,10 @@ impl<D: Dir> Log<D> {
     /// Returns the I/O error that failed this log or its log directory, if any.
     pub fn failure(&self) -> Option<StorageFailure> {
         self.usable().err()
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.dir.space_level() >= SpaceLevel::Full
     }
 
     fn usable(&self) -> Result<(), StorageFailure> {

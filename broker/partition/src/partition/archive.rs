@@ -68,7 +68,11 @@ pub struct PlannedUpload {
     pub damaged_at: Option<Offset>,
     leader_epoch: LeaderEpoch,
     history: u64,
+    limits: RetentionLimits,
 }
+
+/// Whether the cleanup policy deletes, `retention.ms` and `retention.bytes`.
+type RetentionLimits = (bool, Option<i64>, Option<i64>);
 
 impl PlannedUpload {
     /// Whether it writes records again that are archived already.
@@ -357,6 +361,7 @@ impl<D: Dir, T> Partition<D, T> {
             local_start: view.local_start,
             chunk_bytes: view.settings.chunk_bytes,
             retention: self.retention(now).unwrap_or_default(),
+            limits: self.retention_limits(),
             damaged_at: view.damaged_at,
             leader_epoch,
             history: self.log.history(),
@@ -370,6 +375,17 @@ impl<D: Dir, T> Partition<D, T> {
         self.archive_leader_epoch() == Some(plan.leader_epoch)
             && (self.archive.as_ref()).is_some_and(|it| it.remote.version == plan.remote.version)
             && (!plan.rewrites() || self.log.history() == plan.history)
+    }
+
+    /// Whether the topic's retention settings are still those from which the upload was planned.
+    #[must_use]
+    pub fn has_retention_of(&self, plan: &PlannedUpload) -> bool {
+        self.retention_limits() == plan.limits
+    }
+
+    fn retention_limits(&self) -> RetentionLimits {
+        let config = self.log.config();
+        (config.delete, config.retention_ms, config.retention_bytes)
     }
 
     /// Returns the request that commits the upload's result, unless the upload is outdated.

@@ -19,6 +19,8 @@ pub struct Fetched {
     pub records: Bytes,
     pub high_watermark: Offset,
     pub log_start: Offset,
+    /// The offset below which the leader may have removed tombstones and transaction markers.
+    pub purged: Offset,
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
 
@@ -94,6 +96,9 @@ impl<D: Dir, T> Partition<D, T> {
             self.cut(cut, now, fx);
             return;
         }
+        if ticket.compares {
+            return self.compare_last_batch(fetched, now, fx);
+        }
         if view.log_start < view.log_end
             && view.log_end <= fetched.log_start
             && view.latest_epoch.max(self.reconciled_epoch) < self.known.last_unclean_epoch
@@ -103,12 +108,11 @@ impl<D: Dir, T> Partition<D, T> {
             self.log_failed(error, fx);
             return;
         }
-        let Role::Follower(follower) = &mut self.role else {
-            return;
-        };
         if !fetched.records.is_empty() {
-            let leader_epoch = follower.leader_epoch();
-            match self.append_fetched(fetched, leader_epoch, &view, now) {
+            if self.restart_if_outdated(fetched, &self.log_view(), fx) {
+                return;
+            }
+            match self.append_fetched(fetched, ticket.leader_epoch, &view, now) {
                 Ok(()) => fx.appended = true,
                 Err(AppendError::Storage(failure)) => {
                     self.offsets_before_failure = Some(view);
@@ -134,7 +138,12 @@ impl<D: Dir, T> Partition<D, T> {
         follower.on_fetched();
         self.reconciled_epoch = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
-        let log_start = fetched.log_start.min(self.high_watermark);
+        self.learn_log_start(fetched.log_start, now, fx);
+    }
+
+    /// Adopts the leader's log start, capped at the high watermark, and lets the next fetch begin.
+    pub(super) fn learn_log_start(&mut self, leaders: Offset, now: Now, fx: &mut Effects<T>) {
+        let log_start = leaders.min(self.high_watermark);
         fx.replicas_changed |= log_start > self.log.start_offset();
         // Raise the log start offset in memory only, because an fsync here would stall the fetches
         // of other partitions. Losing the new offset in a restart is harmless, because the leader
@@ -241,7 +250,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
         let cut = follower.on_failure(failure, &view, now.monotonic);
         self.cut(cut, now, fx);
-        if failure == FetchFailure::MovedToArchive {
+        if failure == FetchFailure::MovedToArchive && !ticket.compares {
             self.begin_loading(fx);
         }
     }
@@ -281,7 +290,9 @@ impl<D: Dir, T> Partition<D, T> {
         // without a comparison with this log, any record that it lacks may have been committed.
         let may_take_committed = self.known.uncompared.contains(&self.identity.me)
             && matches!(cut, TruncationAction::To(end) if end < from);
-        let unexplained = (takes_committed || may_take_committed) && !unclean;
+        let has_other_history =
+            matches!(&self.role, Role::Follower(follower) if follower.has_other_history());
+        let unexplained = (takes_committed || may_take_committed || has_other_history) && !unclean;
         let why = match unexplained {
             true => SalvageReason::Unexplained,
             false if self.is_behind_rejoin() => SalvageReason::Rejoin,

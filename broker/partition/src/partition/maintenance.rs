@@ -12,7 +12,7 @@ use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
     Compacted, Compaction, Deletion, Dir, DirtyBytes, FileJob, FlushJob, Horizon, HorizonScan,
-    LogError, RecoveryPoint, Rewriting, StorageFailure, TimeCheck,
+    LogError, RecoveryPoint, Rewriting, Split, SplitTail, StorageFailure, TimeCheck,
 };
 
 use super::produce::outcome;
@@ -233,9 +233,11 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// See [`kuorum_storage::Log::begin_purge`].
+    /// See [`kuorum_storage::Log::begin_purge`]. A replica that is behind keeps its deleted files
+    /// while there is room, because they may be the log that it copies anew.
     pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
         if !matches!(self.role, Role::Failed(_))
+            && (is_short || self.has_caught_up())
             && let Err(error) = self.log.begin_purge(now.wall, is_short)
         {
             self.log_failed(error, fx);
@@ -283,6 +285,26 @@ impl<D: Dir, T> Partition<D, T> {
                 self.log.plan_compaction(until, now.wall)
             }
         }
+    }
+
+    /// Plans the splitting of the next segment from `from` on that compaction could take, if it is
+    /// larger than `max_bytes`.
+    pub fn plan_split(&self, from: Offset, max_bytes: u64) -> Option<Split<D>> {
+        match self.role {
+            Role::Failed(_) => None,
+            _ => (self.log).plan_split(from..self.compaction_limit(), max_bytes),
+        }
+    }
+
+    /// See [`kuorum_storage::Log::install_tail`]. Blocks on the disk.
+    pub fn install_tail(&mut self, tail: SplitTail<D>, fx: &mut Effects<T>) -> bool {
+        if matches!(self.role, Role::Failed(_)) {
+            return false;
+        }
+        self.log.install_tail(tail).unwrap_or_else(|error| {
+            self.log_failed(error, fx);
+            false
+        })
     }
 
     /// Returns how much of the cleanable log is not compacted yet, or `None` if the topic is not

@@ -79,6 +79,8 @@ pub struct ReadOutcome {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start: Offset,
+    /// The offset below which tombstones and transaction markers may have been removed.
+    pub purged: Offset,
     /// Set if the fetcher's log has diverged from this one. Holds a leader epoch and the offset at
     /// which it ends in this log, which tell the fetcher where to truncate. `records` is then
     /// empty.
@@ -606,6 +608,7 @@ impl<D: Dir, T> Partition<D, T> {
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log_start(),
+            purged: self.purged(),
             diverging,
             aborted: Vec::new(),
             read_replica: None,

@@ -36,9 +36,8 @@ impl<D: Dir, T> Partition<D, T> {
     #[must_use]
     #[cfg_attr(feature = "mutations", without(RepairIgnoresArchive => None))]
     pub fn archive_for_repair(&self) -> Option<RemoteLog> {
-        let (log, damaged_at) = (&self.log, self.log.damaged_at()?);
-        let is_compacted = log.config().compact || log.cleaned() > log.start_offset();
-        let is_source = !is_compacted && (self.is_tiered() || self.is_archived());
+        let damaged_at = self.log.damaged_at()?;
+        let is_source = !self.is_compacted() && (self.is_tiered() || self.is_archived());
         let remote = self.remote_log().filter(|_| is_source)?;
         (remote.start.max(damaged_at) < remote.end).then(|| remote.clone())
     }

@@ -121,8 +121,8 @@ impl<D: Dir> Salvager<D> {
                  some of these records too"
             ),
             SalvageReason::Unexplained => format!(
-                "the leader of epoch {unclean_epoch} {LACKS_COMMITTED}, or has them in another epoch: \
-                 its disk or this broker's is damaged. First check whether the records are in the topic"
+                "the leader of epoch {unclean_epoch} {LACKS_COMMITTED}, or has others in their place: \
+                 its disk or this broker's is damaged or a snapshot. First check whether the records are in the topic"
             ),
             SalvageReason::Outrun => format!(
                 "{election}; the new leader has deleted all up to the end of this log, so some of it may have \

@@ -262,6 +262,7 @@ pub(super) fn exchange(leader: &mut Replica, follower: &mut Replica) {
                         records: outcome.records,
                         high_watermark: outcome.high_watermark,
                         log_start: outcome.log_start,
+                        purged: outcome.purged,
                         diverging: outcome.diverging,
                     };
                     follower.step(|it, now, fx| it.on_fetched(&ticket, &fetched, now, fx));
@@ -1007,6 +1008,7 @@ fn a_mismatched_batch_makes_its_partition_compare_epochs_again() {
             records: bytes.into(),
             high_watermark: Offset(5),
             log_start: Offset(0),
+            purged: Offset::ZERO,
             diverging: None,
         };
         follower.step(|it, now, fx| it.on_fetched(&ticket, &fetched, now, fx));
@@ -1254,6 +1256,7 @@ fn a_follower_that_restarts_below_its_start_offset_salvages_all_of_it() {
         records: Bytes::new(),
         high_watermark: Offset(9),
         log_start: Offset(7),
+        purged: Offset::ZERO,
         diverging: None,
     };
     let diverged = Fetched {
@@ -1297,6 +1300,7 @@ fn a_follower_salvages_a_log_that_the_leader_deleted_unless_epochs_were_compared
             records: Bytes::new(),
             high_watermark: Offset(9),
             log_start: Offset(9),
+            purged: Offset::ZERO,
             diverging: None,
         };
         replica.step(|it, now, fx| it.on_fetched(&ticket, &deleted, now, fx));
@@ -1371,6 +1375,7 @@ fn compare(replica: &mut Replica) {
         records: Bytes::new(),
         high_watermark: Offset(0),
         log_start: Offset(0),
+        purged: Offset::ZERO,
         diverging: None,
     };
     replica.step(|it, now, fx| it.on_fetched(&ticket, &nothing, now, fx));

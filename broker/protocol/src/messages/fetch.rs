@@ -132,6 +132,9 @@ message! {
         /// The id of a snapshot that the fetcher must download instead of records, because the log
         /// no longer has the fetch offset (KIP-630). Only Kafka's metadata log has snapshots.
         snapshot_id: SnapshotId [12..] tag 2,
+        /// Kuorum's own field, for followers only: the offset below which compaction may have
+        /// removed tombstones and transaction markers. The tag is far above those that Kafka uses.
+        purged_offset: i64 [12..] tag 19317,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         /// A closer replica to fetch from; −1 for none (KIP-392).

@@ -35,7 +35,7 @@ pub(crate) fn parse_deleted_name(name: &str) -> Option<(Offset, Option<Timestamp
 }
 
 /// Returns the name that the segment at `base` gets when it is deleted.
-pub(super) fn deleted_name(base: Offset) -> String {
+fn deleted_name(base: Offset) -> String {
     format!("{}{DELETED}", file_name(base, LOG))
 }
 
@@ -44,6 +44,14 @@ pub(crate) fn keep<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
     match dir.rename(&file_name(base, LOG), &deleted_name(base)) {
         Err(cause) if cause.kind() == io::ErrorKind::StorageFull => Ok(()),
         renamed => ignore_missing(renamed),
+    }
+}
+
+/// Gives a segment's log file its deleted name in addition to its own. The caller must go on without
+/// hard links, so a failure is only logged.
+pub(super) fn keep_linked<D: Dir>(dir: &D, base: Offset) {
+    if let Err(cause) = dir.link(&file_name(base, LOG), dir, &deleted_name(base)) {
+        tracing::debug!(dir = dir.path(), %cause, "a replaced segment is not kept");
     }
 }
 

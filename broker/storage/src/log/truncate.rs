@@ -8,12 +8,14 @@ use std::io;
 use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 
 use super::Log;
+use super::deleted::{DeletedFiles, keep_linked};
 use super::producers::{Producers, remove_snapshots};
 use crate::checkpoint::{compacted, write_atomically};
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::producer_state::ProducerStates;
 use crate::salvage::{self, Bounds, Cause, Item, SalvageOutcome, Source};
+use crate::segment::extent::header_at;
 use crate::segment::scan::BatchHeader;
 use crate::segment::{SNAPSHOT, Segment, SegmentError, file_name};
 
@@ -141,12 +143,24 @@ impl<D: Dir> Log<D> {
             let is_in_log = self.start_offset() <= item.first_offset
                 && self.end_offset() >= item.end_offset
                 && epochs.within(item.first_offset, item.end_offset) == item.epochs;
-            if is_in_log {
+            // A leader epoch can recur in another history, with other records.
+            if is_in_log && self.has_first_batch_of(dir, &item)? {
                 salvage::remove(dir, &item.id())?;
                 removed.push(item);
             }
         }
         Ok(removed)
+    }
+
+    fn has_first_batch_of(&self, dir: &D, item: &Item) -> io::Result<bool> {
+        let Some(part) = item.parts.first() else {
+            return Ok(false);
+        };
+        let file = dir.subdirectory(&item.id().to_string()).open(&part.name)?;
+        let saved = header_at(&file, 0, part.bytes)?;
+        let own = self.find(item.first_offset).ok().flatten();
+        let both = saved.zip(own);
+        Ok(both.is_some_and(|(saved, (_, own))| saved.view().crc() == own.view().crc()))
     }
 
     /// Returns the batch that contains `offset`, or the next one if none does.
@@ -198,6 +212,7 @@ impl<D: Dir> Log<D> {
         self.aborted.truncate(&self.dir, end)?;
         self.flushed.set(end.min(self.flushed.end));
         self.cleaned = self.cleaned.min(end);
+        self.purged = self.purged.min(end);
         self.epochs.truncate_from_end(end);
         (self.producers, _) = Producers::load(&self.dir, &self.segments, end, self.wall)?;
         Ok(())
@@ -209,6 +224,22 @@ impl<D: Dir> Log<D> {
     /// `Storage`.
     pub fn reset_to(&mut self, start: Offset) -> Result<(), LogError> {
         self.reset_with(start, ProducerStates::new())
+    }
+
+    /// Durably empties the log, so that it can be copied anew from offset 0. Its segments stay as
+    /// deleted files until a [purge](Self::begin_purge).
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn reset_keeping_files(&mut self) -> Result<(), LogError> {
+        self.finish_jobs()?;
+        self.release_journal()
+            .map_err(|cause| self.fail("reset", cause))?;
+        for segment in self.segments.iter().filter(|segment| segment.size > 0) {
+            keep_linked(&self.dir, segment.base);
+        }
+        self.deleted = DeletedFiles::Unknown;
+        self.reset_to(Offset::ZERO)
     }
 
     /// Like [`Self::reset_to`], for a log whose earlier batches exist elsewhere and have left the
@@ -223,6 +254,7 @@ impl<D: Dir> Log<D> {
             .map_err(|cause| self.fail("reset", cause))?;
         self.flushed.set(start);
         self.cleaned = self.cleaned.min(start);
+        self.purged = self.purged.min(start);
         self.epochs.truncate_from_end(Offset(i64::MIN));
         Ok(())
     }

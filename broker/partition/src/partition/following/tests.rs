@@ -91,6 +91,7 @@ fn hears_of_start(follower: &mut Partition<SimDir, ()>, start: i64) {
         records: Bytes::new(),
         high_watermark: ticket.offset,
         log_start: Offset(start),
+        purged: Offset::ZERO,
         diverging: None,
     };
     follower.on_fetched(&ticket, &nothing, now(3), &mut Effects::default());

@@ -24,9 +24,11 @@ impl World {
             }
             process.replicas.checkpoint(hands);
             // Short enough that a run has checkpoints both with and without snapshots.
-            process
-                .replicas
-                .snapshot_producers(hands, Duration::from_secs(3));
+            for (directory, _) in process.replicas.log_dirs().roots() {
+                process
+                    .replicas
+                    .snapshot_producers(hands, directory, Duration::from_secs(3));
+            }
         });
     }
 

@@ -103,6 +103,7 @@ impl World {
                         records: outcome.records,
                         high_watermark: outcome.high_watermark,
                         log_start: outcome.log_start,
+                        purged: outcome.purged,
                         diverging: outcome.diverging,
                     }),
                     Some(Err(error)) => Err(code_and_start(&error)),

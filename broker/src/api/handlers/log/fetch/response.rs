@@ -129,6 +129,10 @@ fn found(index: i32, outcome: ReadOutcome, requester: &Requester) -> PartitionDa
         high_watermark: outcome.high_watermark.0,
         last_stable_offset: outcome.last_stable_offset.0,
         log_start_offset: outcome.log_start.0,
+        purged_offset: match requester.is_replica() {
+            true => outcome.purged.0,
+            false => 0,
+        },
         diverging_epoch: outcome
             .diverging
             .map_or_else(EpochEndOffset::default, |(epoch, end)| EpochEndOffset {

@@ -1,0 +1,113 @@
+//! Applies the checks of [`kuorum_replication::history`] to a follower's log.
+//!
+//! Invariant: records of another history are salvaged. The files of an outdated log are kept until
+//! its new copy has caught up.
+
+use kuorum_protocol::record::batches;
+use kuorum_protocol::{Now, Offset};
+use kuorum_replication::follower::LogView;
+use kuorum_replication::history::{Source, differ};
+use kuorum_storage::Dir;
+use tracing::{error, warn};
+
+use super::{Effects, Fetched, Partition, Role};
+use crate::LOGGER;
+
+impl<D: Dir, T> Partition<D, T> {
+    /// Returns the offset below which tombstones and markers may be missing from this log.
+    pub(super) fn purged(&self) -> Offset {
+        match self.is_compacted() {
+            true => self.log.purged(),
+            false => Offset::ZERO,
+        }
+    }
+
+    /// Whether the topic is compacted, or was earlier.
+    pub(super) fn is_compacted(&self) -> bool {
+        self.log.config().compact || self.log.cleaned() > self.log.start_offset()
+    }
+
+    /// Handles the response to a fetch of the log's last batch. Reads the disk.
+    pub(super) fn compare_last_batch(&mut self, fetched: &Fetched, now: Now, fx: &mut Effects<T>) {
+        let view = self.log_view();
+        let last = view.log_end.plus(-1);
+        let leaders = batches(&fetched.records).next().and_then(Result::ok);
+        let Some(leaders) = leaders.filter(|batch| {
+            batch.crc_is_valid()
+                && batch.leader_epoch() <= self.known.leader_epoch
+                && (batch.base_offset()..batch.next_offset()).contains(&last)
+        }) else {
+            // A full disk is sent no records, and must learn the log start to get room again.
+            self.leaders_high_watermark = Some(fetched.high_watermark);
+            return self.learn_log_start(fetched.log_start, now, fx);
+        };
+        // A damaged batch cannot be compared, and is repaired from another replica.
+        let own = self.log.read(last, view.log_end, 1, true);
+        let own = own.unwrap_or_default();
+        let own = batches(&own).next().and_then(Result::ok);
+        let Role::Follower(follower) = &mut self.role else {
+            return;
+        };
+        if !own.is_some_and(|own| differ(&own, &leaders)) {
+            follower.on_same_history();
+            self.generation = follower.generation();
+            fx.fetcher_ready = true;
+            return;
+        }
+        let epochs = self.log.leader_epochs().entries();
+        let epoch = epochs.iter().rfind(|entry| entry.start <= last);
+        let start = epoch.map_or(view.log_start, |entry| entry.start);
+        error!(target: LOGGER, topic = &*self.identity.topic, partition = self.identity.index, offset = last.0,
+               "the leader has other records in the same leader epoch, as after a restore from snapshots of \
+                different moments; this replica's records are salvaged");
+        let cut = follower.on_other_history(start, &view);
+        self.cut(cut, now, fx);
+    }
+
+    /// Empties the log if the fetched records show that it has missed a purge, and returns whether it
+    /// did. Otherwise the caller must append them.
+    pub(super) fn restart_if_outdated(
+        &mut self,
+        fetched: &Fetched,
+        view: &LogView,
+        fx: &mut Effects<T>,
+    ) -> bool {
+        let Role::Follower(follower) = &mut self.role else {
+            return false;
+        };
+        let source = Source {
+            leader: follower.leader(),
+            purged: fetched.purged,
+        };
+        if !source.outdates(view, self.copied_from, &fetched.records) {
+            if view.log_start == view.log_end {
+                self.copied_from = Some(source);
+            }
+            if source.may_have_purged(view.log_end, &fetched.records) {
+                self.log.inherit_purged(source.purged);
+            }
+            return false;
+        }
+        warn!(target: LOGGER, topic = &*self.identity.topic, partition = self.identity.index,
+              end = view.log_end.0, purged = source.purged.0,
+              "the leader may have removed tombstones that this replica lacks; copying the log anew");
+        follower.on_outdated();
+        self.generation = follower.generation();
+        if let Err(error) = self.log.reset_keeping_files() {
+            self.offsets_before_failure = Some(*view);
+            self.log_failed(error, fx);
+            return true;
+        }
+        self.high_watermark = Offset::ZERO;
+        self.leaders_high_watermark = None;
+        fx.replicas_changed = true;
+        fx.fetcher_ready = true;
+        true
+    }
+
+    /// Whether this replica has every committed record, as far as it knows.
+    pub(super) fn has_caught_up(&self) -> bool {
+        let end = self.log.end_offset();
+        self.is_leader() || self.leaders_high_watermark.is_some_and(|told| told <= end)
+    }
+}
