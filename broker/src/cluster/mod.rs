@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use kuorum_process::Supervisor;
 use kuorum_protocol::IncarnationId;
-use kuorum_transport::Dialing;
 use kuorum_transport::http::client::Client;
+use kuorum_transport::{BrokerDialer, Dialing};
 use tokio_util::sync::CancellationToken;
 
 pub use controller_client::{ControllerClient, ControllerError, http_client};
@@ -69,8 +69,9 @@ impl ClusterServices {
         });
         let controllers =
             ControllerClient::new(http, config.cluster_id.clone(), me, configured.collect());
+        let dialer = BrokerDialer::new(network, &config.cluster_id);
         Self {
-            peers: Arc::new(Peers::new(me, network, Arc::clone(&metadata))),
+            peers: Arc::new(Peers::new(me, dialer, Arc::clone(&metadata))),
             producer_ids: Arc::new(ProducerIds::new(
                 controllers.clone(),
                 Arc::clone(&membership),

@@ -13,7 +13,7 @@ use kuorum_metadata::rpc::HEADER_TO;
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::message::RequestMessage;
 use kuorum_transport::http::client::{Client, RequestBuilder};
-use kuorum_transport::{CallError, Connection, Dialing};
+use kuorum_transport::{BrokerDialer, CallError, Connection};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -28,7 +28,7 @@ const MAX_IN_FLIGHT: usize = 32;
 #[derive(Debug)]
 pub struct Peers {
     client_id: String,
-    network: Arc<dyn Dialing>,
+    dialer: BrokerDialer,
     metadata: Arc<MetadataCache>,
     pools: Mutex<HashMap<BrokerId, Arc<Pool>>>,
 }
@@ -42,10 +42,10 @@ struct Pool {
 }
 
 impl Peers {
-    pub fn new(me: BrokerId, network: Arc<dyn Dialing>, metadata: Arc<MetadataCache>) -> Self {
+    pub fn new(me: BrokerId, dialer: BrokerDialer, metadata: Arc<MetadataCache>) -> Self {
         Self {
             client_id: format!("broker-{me}"),
-            network,
+            dialer,
             metadata,
             pools: Mutex::default(),
         }
@@ -55,7 +55,7 @@ impl Peers {
     pub fn with_own_connections(&self) -> Self {
         Self {
             client_id: self.client_id.clone(),
-            network: Arc::clone(&self.network),
+            dialer: self.dialer.clone(),
             metadata: Arc::clone(&self.metadata),
             pools: Mutex::default(),
         }
@@ -90,8 +90,8 @@ impl Peers {
             let connection = match idle {
                 Some((_, idle)) => idle,
                 None => {
-                    let client_id = Some(&*self.client_id);
-                    self.network.dial(&address, client_id, deadline).await?
+                    let dialed = self.dialer.dial(to, &address, &self.client_id, deadline);
+                    dialed.await?
                 }
             };
             match connection.call(version, request, deadline).await {
@@ -122,4 +122,35 @@ impl Peers {
 pub(crate) fn post_to(http: &Client, broker: &BrokerImage, path: &str) -> RequestBuilder {
     let request = http.post(&broker.http, path);
     request.header(HEADER_TO, format!("broker-{}", broker.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_transport::SystemNetwork;
+
+    use super::*;
+    use crate::testing::TestBroker;
+
+    #[tokio::test]
+    async fn a_connection_to_another_broker_is_refused() {
+        let broker = TestBroker::with(&[]).await;
+        let address = broker.listen(INTERNAL).await;
+        let ours = broker.services.config.cluster_id.as_str();
+        for (cluster_id, recipient, connects) in
+            [(ours, 1, true), (ours, 2, false), ("other", 1, false)]
+        {
+            let dialer = BrokerDialer::new(Arc::new(SystemNetwork), cluster_id);
+            let deadline = Instant::now() + Duration::from_secs(30);
+            let dialed = dialer.dial(BrokerId(recipient), &address, "broker-3", deadline);
+            match dialed.await {
+                Ok(_) => assert!(connects, "{cluster_id}, {recipient}"),
+                Err(error) => {
+                    assert!(
+                        !connects && error.to_string().contains("another broker"),
+                        "{error}"
+                    );
+                }
+            }
+        }
+    }
 }

@@ -39,7 +39,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offs
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::SpaceLevel;
-use kuorum_transport::{Backoff, CallError, Clock, Connection, Dialing, Watch};
+use kuorum_transport::{Backoff, BrokerDialer, CallError, Clock, Connection, Watch};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -231,7 +231,7 @@ struct LeaderFetcher {
     membership: Arc<Membership>,
     limits: FetchLimits,
     fetch_size: FetchSize,
-    network: Arc<dyn Dialing>,
+    dialer: BrokerDialer,
     lanes: [Lane; 3],
     /// The index in `lanes` of the connection that carries the newest Fetch request. `None` once
     /// its response has arrived.
@@ -279,7 +279,7 @@ impl LeaderFetcher {
             membership: Arc::clone(&fetchers.membership),
             limits: fetchers.limits,
             fetch_size: FetchSize::new(fetchers.limits.response_max_bytes),
-            network: Arc::clone(&fetchers.network),
+            dialer: fetchers.dialer.clone(),
             lanes: Default::default(),
             parked_on: None,
             comparing: Vec::new(),
@@ -446,10 +446,10 @@ impl LeaderFetcher {
             .take()
             .filter(|connection| !connection.is_closed());
         let shared = Arc::clone(&self.shared);
-        let network = Arc::clone(&self.network);
+        let dialer = self.dialer.clone();
         self.requests.push(Box::pin(async move {
             let began = Instant::now();
-            let (connection, answer) = ask(connection, &*network, &shared, request).await;
+            let (connection, answer) = ask(connection, &dialer, &shared, request).await;
             Completion {
                 lane,
                 connection,
@@ -749,7 +749,8 @@ impl ResponseHandler {
             self.failed(hosted, ticket, failure(data.error_code, log_start));
             return None;
         }
-        if size_of_records(&data) > 0 && hosted.space().level() == SpaceLevel::Exhausted {
+        let appends = size_of_records(&data) > 0 && !ticket.compares;
+        if appends && hosted.space().level() == SpaceLevel::Exhausted {
             // A failed write would take the directory offline until a restart. Fetch again later.
             self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
             return None;
@@ -762,6 +763,7 @@ impl ResponseHandler {
             records: data.records.unwrap_or_default(),
             high_watermark: Offset(data.high_watermark),
             log_start: Offset(data.log_start_offset),
+            purged: Offset(data.purged_offset),
             diverging,
         };
         hosted.count_fetched(fetched.records.len());
@@ -776,12 +778,11 @@ impl ResponseHandler {
         };
         // If the leader's log starts at or after the fetch offset, its first batch may begin before
         // that offset. The follower then resets its log to begin with that batch, which blocks on
-        // the disk.
-        let begins_anew = !fetched.records.is_empty()
-            && fetched.log_start > Offset::ZERO
-            && fetched.log_start >= ticket.offset;
+        // the disk. So does a log that has missed a purge.
+        let starts_within = fetched.log_start > Offset::ZERO && fetched.log_start >= ticket.offset;
+        let may_begin_anew = appends && (starts_within || fetched.purged > ticket.offset);
         match fetched.diverging {
-            None if !begins_anew => act(),
+            None if !may_begin_anew && !ticket.compares => act(),
             _ => run_blocking(act),
         }
     }
@@ -820,7 +821,7 @@ enum Request {
 /// if it can be reused.
 async fn ask(
     connection: Option<Connection>,
-    network: &dyn Dialing,
+    dialer: &BrokerDialer,
     shared: &Shared,
     request: Request,
 ) -> (Option<Connection>, Result<LeaderResponse, CallError>) {
@@ -829,8 +830,8 @@ async fn ask(
         None => {
             let deadline = Instant::now() + CONNECT_TIMEOUT;
             let address = shared.address.lock().clone();
-            match network
-                .dial(&address, Some(&shared.client_id), deadline)
+            match dialer
+                .dial(shared.leader, &address, &shared.client_id, deadline)
                 .await
             {
                 Ok(connection) => connection,

@@ -319,18 +319,26 @@ impl Connection {
         request: &ApiVersionsRequest,
         deadline: Instant,
     ) -> Result<ApiVersionsResponse, CallError> {
-        const VERSION: i16 = 3;
+        self.api_versions_at(3, request, deadline).await
+    }
+
+    pub(crate) async fn api_versions_at(
+        &self,
+        version: i16,
+        request: &ApiVersionsRequest,
+        deadline: Instant,
+    ) -> Result<ApiVersionsResponse, CallError> {
         let timeouts = Timeouts {
             deadline,
             read_timeout: None,
         };
         let mut response = self
-            .exchange_within(|id| self.frame(VERSION, id, request), timeouts)
+            .exchange_within(|id| self.frame(version, id, request), timeouts)
             .await?;
         let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
-        frame::decode_response_header(ApiKey::ApiVersions, VERSION, &mut response)
+        frame::decode_response_header(ApiKey::ApiVersions, version, &mut response)
             .map_err(unreadable)?;
-        frame::decode_api_versions_body(VERSION, response).map_err(unreadable)
+        frame::decode_api_versions_body(version, response).map_err(unreadable)
     }
 
     fn frame<Q: RequestMessage>(

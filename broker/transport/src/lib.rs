@@ -10,6 +10,7 @@ extern crate kuorum_mutations;
 #[cfg(feature = "http")]
 pub mod audit;
 pub mod backoff;
+mod broker_dialer;
 pub mod clock;
 pub mod connection;
 mod external;
@@ -30,6 +31,7 @@ pub mod tcp;
 pub mod tls;
 
 pub use backoff::Backoff;
+pub use broker_dialer::BrokerDialer;
 pub use clock::Clock;
 pub use connection::{CallError, Connection, Watch};
 pub use external::read_external;

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::connection::{CallError, Connection};
 use crate::resolver::Resolver;
 
-/// How long [`connect`] lets a lookup run before it uses the last good answer. Kafka's requests do
-/// not name their recipient, so an address that has passed to another broker is worth avoiding.
+/// How long [`connect`] lets a lookup run before it uses the last good answer. That address may have
+/// passed to another broker, so a prompt lookup is preferred.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// After rejecting a client, the server keeps reading and discarding its input for up to this long

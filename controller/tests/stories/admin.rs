@@ -484,6 +484,14 @@ async fn an_unanswered_produce_is_sent_once_and_has_an_unknown_outcome() {
     let mut received = 0;
     let hang_up = async {
         while let Ok((mut socket, _)) = leader.accept().await {
+            // The first request names its recipient. Answer as a release that cannot check that.
+            let mut first = vec![0; socket.read_u32().await.unwrap() as usize];
+            socket.read_exact(&mut first).await.unwrap();
+            let correlation_id = i32::from_be_bytes(first[4..8].try_into().unwrap());
+            let fallback = kuorum_protocol::frame::api_versions_fallback(correlation_id);
+            tokio::io::AsyncWriteExt::write_all(&mut socket, &fallback)
+                .await
+                .unwrap();
             // A request begins with its size and its API key, which is 0 for Produce.
             let mut start = [0; 6];
             let read = timeout(PATIENCE, socket.read_exact(&mut start)).await;

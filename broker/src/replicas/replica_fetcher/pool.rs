@@ -11,7 +11,7 @@ use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage};
 use kuorum_partition::replica_set::Key;
 use kuorum_process::{Supervisor, descriptors};
 use kuorum_protocol::{BrokerId, LeaderEpoch};
-use kuorum_transport::{Clock, Dialing};
+use kuorum_transport::{BrokerDialer, Clock};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ pub struct Fetchers {
     pub(super) clock: Clock,
     pub(super) membership: Arc<Membership>,
     pub(super) limits: FetchLimits,
-    pub(super) network: Arc<dyn Dialing>,
+    pub(super) dialer: BrokerDialer,
     pub(super) supervisor: Supervisor,
     runtime: Handle,
     stop: CancellationToken,
@@ -116,13 +116,13 @@ impl State {
 }
 
 impl Fetchers {
-    /// Starts with no fetchers. They connect over `network` and run under the supervisor on the
+    /// Starts with no fetchers. They connect with `dialer` and run under the supervisor on the
     /// given runtime, until `stop` is cancelled.
     pub fn new(
         clock: Clock,
         membership: Arc<Membership>,
         limits: FetchLimits,
-        network: Arc<dyn Dialing>,
+        dialer: BrokerDialer,
         (supervisor, runtime): (Supervisor, Handle),
         stop: CancellationToken,
     ) -> Self {
@@ -130,7 +130,7 @@ impl Fetchers {
             clock,
             membership,
             limits,
-            network,
+            dialer,
             supervisor,
             runtime,
             stop,

@@ -143,6 +143,7 @@ mod tests {
             leader_epoch: LeaderEpoch(epoch),
             generation: 1,
             offset: Offset(0),
+            compares: false,
             epoch: LeaderEpoch::UNKNOWN,
         }
     }

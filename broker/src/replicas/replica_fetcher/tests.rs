@@ -30,7 +30,7 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
         broker.services.clock.clone(),
         Arc::clone(&broker.services.membership),
         LIMITS,
-        Arc::new(SystemNetwork),
+        BrokerDialer::new(Arc::new(SystemNetwork), &broker.services.config.cluster_id),
         (Supervisor::new(), Handle::current()),
         CancellationToken::new(),
     );
@@ -370,7 +370,7 @@ async fn a_fetcher_that_panics_is_reported() {
         broker.services.clock.clone(),
         Arc::clone(&broker.services.membership),
         LIMITS,
-        Arc::new(SystemNetwork),
+        BrokerDialer::new(Arc::new(SystemNetwork), &broker.services.config.cluster_id),
         (supervisor.clone(), Handle::current()),
         CancellationToken::new(),
     );

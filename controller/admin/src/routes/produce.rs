@@ -5,6 +5,7 @@
 
 mod contents;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -20,6 +21,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::produce::PartitionProduceResponse;
 use kuorum_protocol::record::ProduceLimits;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_transport::BrokerDialer;
 
 use super::records::whole_record;
 use super::topics::{chosen_partitions, unknown};
@@ -165,8 +167,9 @@ async fn write(
         "broker {}, the leader of partition {},",
         to.leader, to.partition
     );
-    let dialer = &*admin.broker_dialer;
-    let opened = ProduceConnection::open(dialer, &admin.clock, image, to.leader, CLIENT_ID).await;
+    let cluster_id = &admin.quorum.identity().cluster_id;
+    let dialer = BrokerDialer::new(Arc::clone(&admin.broker_dialer), cluster_id);
+    let opened = ProduceConnection::open(&dialer, &admin.clock, image, to.leader, CLIENT_ID).await;
     let connection = opened.map_err(|why| {
         let why = format!("{leader} cannot be reached ({why})");
         failure(ErrorCode::LeaderNotAvailable, &why)

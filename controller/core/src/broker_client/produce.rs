@@ -12,7 +12,7 @@ use kuorum_protocol::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
-use kuorum_transport::{Clock, Connection, Dialing};
+use kuorum_transport::{BrokerDialer, Clock, Connection};
 
 /// How long the leader waits for its followers.
 const REPLICATION_TIMEOUT_MS: i32 = 10_000;
@@ -31,7 +31,7 @@ pub struct ProduceConnection {
 
 impl ProduceConnection {
     pub async fn open(
-        dialer: &dyn Dialing,
+        dialer: &BrokerDialer,
         clock: &Clock,
         image: &MetadataImage,
         leader: BrokerId,
@@ -43,7 +43,7 @@ impl ProduceConnection {
             .map(|listener| format!("{}:{}", listener.host, listener.port))
             .ok_or_else(|| format!("broker {leader} has no address"))?;
         let deadline = clock.instant(clock.now().monotonic + CONNECT_TIMEOUT);
-        let connection = dialer.dial(&address, Some(client_id), deadline).await;
+        let connection = dialer.dial(leader, &address, client_id, deadline).await;
         Ok(Self {
             connection: connection.map_err(|error| error.to_string())?,
             clock: clock.clone(),

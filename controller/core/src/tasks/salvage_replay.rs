@@ -18,7 +18,7 @@ use kuorum_metadata::image::SalvageReplayImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{BrokerId, ProducerId, Sequence, TopicId};
-use kuorum_transport::{Clock, Dialing};
+use kuorum_transport::{BrokerDialer, Clock, Dialing};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -416,7 +416,9 @@ impl ReplayTask {
         let image = self.replays.quorum.image();
         let leader = self.leader(&image)?;
         let Replays { dialer, clock, .. } = &self.replays;
-        let connection = ProduceConnection::open(&**dialer, clock, &image, leader, CLIENT_ID)
+        let cluster_id = &self.replays.quorum.identity().cluster_id;
+        let dialer = BrokerDialer::new(Arc::clone(dialer), cluster_id);
+        let connection = ProduceConnection::open(&dialer, clock, &image, leader, CLIENT_ID)
             .await
             .map_err(StepError::Retriable)?;
         Ok(LeaderConnection { connection, image })
