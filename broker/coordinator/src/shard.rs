@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{Monotonic, Now, ProducerId};
+use kuorum_protocol::{Monotonic, Now, ProducerId, Timestamp};
 
 use crate::group::classic::{Join, Leaving, State, Sync};
 use crate::group::consumer::Changes;
@@ -103,6 +103,8 @@ pub struct Shard<T> {
     /// the group's `due` field is outdated and is ignored.
     timers: BinaryHeap<Reverse<(Monotonic, String)>>,
     next_expiry: Monotonic,
+    /// See [`Self::expire_only_until`].
+    expires_until: Timestamp,
     last_seen: Option<Monotonic>,
     paused: Duration,
     stores_origins: bool,
@@ -113,6 +115,7 @@ impl<T> Shard<T> {
     pub fn new(settings: Settings, now: Now) -> Self {
         Self {
             next_expiry: now.monotonic + settings.expiry_interval,
+            expires_until: Timestamp(i64::MAX),
             settings,
             configs: Arc::new(GroupOverrides::default()),
             topics: Arc::new(()),

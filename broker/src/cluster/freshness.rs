@@ -24,6 +24,7 @@ pub struct Freshness {
 impl Freshness {
     /// Returns `true` once the replicas have every change that was committed before this call.
     /// `work` names what is postponed otherwise. Nothing is written, so this works on full disks.
+    #[cfg_attr(feature = "mutations", without(MetadataUnconfirmed => true))]
     pub async fn confirm(&self, work: &'static str) -> bool {
         let result = self.catch_up().await;
         if let Err(cause) = &result {

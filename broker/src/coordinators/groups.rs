@@ -22,6 +22,7 @@ use super::group_configs::KnownConfigs;
 use super::led_shard::Verification;
 use super::topics::KnownTopics;
 use super::{Coordinated, Coordinators, Token};
+use crate::cluster::MetadataCache;
 use crate::replicas::hosted::Hosted;
 
 /// `offsets.commit.timeout.ms`: how long a group's write may wait to be replicated.
@@ -33,6 +34,7 @@ pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Groups {
     pub settings: Settings,
     pub share: Arc<ShareConfig>,
+    pub metadata: Arc<MetadataCache>,
 }
 
 impl Coordinated for Groups {
@@ -52,6 +54,7 @@ impl Coordinated for Groups {
         shard.store_origins(image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL);
         let own = self.settings.offsets_retention;
         shard.set_offsets_retention(image.longest_retention("offsets.retention.minutes", own));
+        shard.expire_only_until(self.metadata.confirmed_at());
         let configs = KnownConfigs(Arc::clone(&image), Arc::clone(&self.share));
         shard.learn_configs(Arc::new(configs));
         shard.learn(Arc::new(KnownTopics(image)));

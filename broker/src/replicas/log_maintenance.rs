@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use kuorum_metadata::record::{self, DeletedRecords};
 use kuorum_protocol::{DirectoryId, Now, Timestamp};
 use kuorum_storage::journal::{Journal, JournalOptions};
@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::cluster::event_reporter::EventReports;
 use crate::cluster::freshness::Freshness;
+use crate::replicas::disk_threads::blocking;
 use crate::replicas::replica_manager::ReplicaManager;
 
 /// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
@@ -35,6 +36,10 @@ const RETENTION_WHEN_FULL: Duration = Duration::from_secs(5);
 /// batches written since.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(300);
 
+/// The bounds on how often the metadata is confirmed for the expiry of groups' offsets.
+const MIN_CONFIRMATION: Duration = Duration::from_secs(1);
+const MAX_CONFIRMATION: Duration = Duration::from_secs(60);
+
 /// The intervals of the periodic tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
@@ -43,6 +48,8 @@ pub struct Intervals {
     pub checkpoints: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention: Duration,
+    /// `offsets.retention.check.interval.ms`.
+    pub offsets_retention: Duration,
 }
 
 /// Runs until `stop` is cancelled.
@@ -54,7 +61,7 @@ pub async fn run(
     intervals: Intervals,
     stop: CancellationToken,
 ) {
-    // Timer ticks, checkpoints and retention run in three independent loops. A checkpoint or
+    // Timer ticks, checkpoints and retention run in independent loops. A checkpoint or
     // retention check that is waiting for a slow disk then cannot delay the ticks, which time out
     // produce requests.
     let ticks = async {
@@ -67,21 +74,15 @@ pub async fn run(
             }
         }
     };
-    let checkpoints = async {
-        // Only a checkpoint lets recovery notice missing records, so a broker that keeps crashing
-        // must write one as soon as it may.
-        let mut poll = every(TICK);
-        while !replicas.log_dirs().is_settled() && next(&mut poll, &stop).await {}
-        let mut checkpoints = every(intervals.checkpoints);
-        checkpoints.reset_immediately();
-        while next(&mut checkpoints, &stop).await {
-            let replicas = Arc::clone(&replicas);
-            blocking(move || {
-                replicas.checkpoint();
-                replicas.snapshot_producers(SNAPSHOT_INTERVAL);
-                OpenFiles::of_process().close_unused();
-            })
-            .await;
+    let confirmations = async {
+        let period = intervals.offsets_retention;
+        let mut confirmations = every(period.clamp(MIN_CONFIRMATION, MAX_CONFIRMATION));
+        while next(&mut confirmations, &stop).await {
+            let now = clock.earliest_now();
+            let confirmation = stop.run_until_cancelled(freshness.confirm("expiring offsets"));
+            if confirmation.await == Some(true) {
+                freshness.metadata.set_confirmed_at(now.wall);
+            }
         }
     };
     let retention = async {
@@ -105,10 +106,45 @@ pub async fn run(
         }
     };
     let roots = replicas.log_dirs().roots();
-    let deletions: Vec<_> = roots
-        .map(|(id, dir)| complete_deletions(&replicas, id, dir, &stop))
+    let directories: Vec<_> = roots
+        .map(|(id, dir)| {
+            let checkpoints = write_checkpoints(&replicas, id, intervals.checkpoints, &stop);
+            join(checkpoints, complete_deletions(&replicas, id, dir, &stop))
+        })
         .collect();
-    tokio::join!(ticks, checkpoints, retention, join_all(deletions));
+    tokio::join!(ticks, confirmations, retention, join_all(directories));
+}
+
+/// Writes the checkpoints of one log directory, so that a hung disk delays no other.
+async fn write_checkpoints(
+    replicas: &Arc<ReplicaManager>,
+    id: DirectoryId,
+    interval: Duration,
+    stop: &CancellationToken,
+) {
+    // Only a checkpoint lets recovery notice missing records, so a broker that keeps crashing must
+    // write one as soon as it may.
+    let mut poll = every(TICK);
+    while !replicas.log_dirs().is_settled() && next(&mut poll, stop).await {}
+    let mut checkpoints = every(interval);
+    checkpoints.reset_immediately();
+    let is_first = replicas
+        .log_dirs()
+        .roots()
+        .take(1)
+        .any(|(first, _)| first == id);
+    while next(&mut checkpoints, stop).await {
+        let replicas = Arc::clone(replicas);
+        blocking(move || {
+            replicas.checkpoint(id);
+            replicas.snapshot_producers(id, SNAPSHOT_INTERVAL);
+            if is_first {
+                // A file counts as unused after one round, so only one loop may close files.
+                OpenFiles::of_process().close_unused();
+            }
+        })
+        .await;
+    }
 }
 
 /// Starts and reclaims one log directory's journal, until `stop` is cancelled.
@@ -184,18 +220,6 @@ fn every(period: Duration) -> tokio::time::Interval {
     interval
 }
 
-/// Runs `work` where it may block. Returns the default if the runtime is shutting down.
-pub(super) async fn blocking<T: Default + Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down.
-        Err(_) => T::default(),
-    }
-}
-
 /// Applies retention to every partition and logs each deletion. Returns the deletions for the
 /// partitions that this broker leads.
 fn delete_expired(
@@ -205,7 +229,7 @@ fn delete_expired(
     stop: &CancellationToken,
 ) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
-    for hosted in replicas.all() {
+    for hosted in replicas.all_current() {
         while !stop.is_cancelled()
             && let Some(check) = hosted.with(|it, _| it.log().plan_time_check(now.wall))
         {

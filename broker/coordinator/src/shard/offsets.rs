@@ -265,7 +265,14 @@ impl<T> Shard<T> {
         self.settings.offsets_retention = retention;
     }
 
+    /// Keeps the offsets that had not expired by `time`, the last at which their retention was known
+    /// to be current.
+    pub fn expire_only_until(&mut self, time: Timestamp) {
+        self.expires_until = time;
+    }
+
     pub(super) fn expire(&mut self, now: Timestamp, fx: &mut Effects<T>) {
+        let now = now.min(self.expires_until);
         let ids: Vec<_> = self.groups.keys().cloned().collect();
         for id in ids {
             let group = &self.groups[&id];

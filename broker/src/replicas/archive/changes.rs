@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::Archive;
-use crate::cluster::freshness::Freshness;
 use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
 
@@ -22,10 +21,7 @@ const ACTIVITY: &str = "commit";
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(archive: Arc<Archive>) {
-    let freshness = Freshness {
-        controllers: archive.controllers.clone(),
-        metadata: Arc::clone(&archive.metadata),
-    };
+    let freshness = archive.freshness();
     let mut retention_at = Instant::now();
     loop {
         let requested = archive.replicas.start_requested();
@@ -38,7 +34,7 @@ pub(super) async fn run(archive: Arc<Archive>) {
             retention_at = Instant::now() + archive.retention_interval();
         }
         let (changes, replicas): (Vec<_>, Vec<_>) = run_blocking(|| {
-            let all = archive.replicas.all().into_iter().filter(|it| !it.hangs());
+            let all = archive.replicas.all_current().into_iter();
             all.filter_map(|it| Some((next_change(&archive, &it, now, expires)?, it)))
                 .unzip()
         });

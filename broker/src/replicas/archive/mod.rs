@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::cluster::freshness::Freshness;
 use crate::cluster::{ClusterServices, ControllerClient, Membership, MetadataCache};
 use crate::config::BrokerConfig;
 use crate::replicas::hosted::Hosted;
@@ -165,6 +166,13 @@ impl Archive {
             since: since.unwrap_or_else(|| self.clock.wall()),
         };
         problems.insert(key, problem);
+    }
+
+    fn freshness(&self) -> Freshness {
+        Freshness {
+            controllers: self.controllers.clone(),
+            metadata: Arc::clone(&self.metadata),
+        }
     }
 
     /// How often retention is applied to tiered partitions.

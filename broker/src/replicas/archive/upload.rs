@@ -103,6 +103,10 @@ impl Job<'_> {
         let (hosted, plan) = (self.hosted, self.plan);
         let result = self.write().await?;
         let (start, end) = (result.start.0, result.end.0);
+        if start > plan.upload.start.0 && !self.is_retention_current().await {
+            let why = "the topic's retention is not known to be current";
+            return Err(why.to_owned().into());
+        }
         let change = hosted.with(|it, _| it.commit_upload(plan, result));
         let change = change.filter(|_| self.archive.is_confirmed());
         let change = change.ok_or_else(|| "not all nodes see the same store".to_owned())?;
@@ -127,6 +131,12 @@ impl Job<'_> {
             debug!(topic, partition, start, end, "committed a manifest");
         }
         Ok(())
+    }
+
+    async fn is_retention_current(&self) -> bool {
+        let freshness = self.archive.freshness();
+        freshness.confirm("retention of chunks").await
+            && self.hosted.with(|it, _| it.has_retention_of(self.plan))
     }
 
     /// Writes the objects, and returns the record that refers to them.
