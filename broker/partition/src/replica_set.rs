@@ -9,6 +9,7 @@ mod deletions;
 mod duplicates;
 mod inventory;
 mod opening;
+mod placing;
 mod reconcile;
 mod topic_ids;
 mod unverified;
@@ -24,7 +25,7 @@ use kuorum_storage::{Dir, LogDirs};
 use parking_lot::{Mutex, RwLock};
 
 pub use opening::Opened;
-pub use reconcile::{Assigned, RemainingWork};
+pub use reconcile::RemainingWork;
 
 use crate::partition::{Effects, Identity, Partition};
 use crate::topic_settings::TopicSettings;
@@ -114,9 +115,11 @@ pub struct ReplicaSet<S: Shell> {
     /// The number of logs that are opened, created or closed in parallel.
     threads: usize,
     held: RwLock<BTreeMap<Key, Held<S>>>,
-    /// Serializes checkpointing. It is held from reading the replicas' offsets until all checkpoint
-    /// files are written.
-    checkpoints: Mutex<()>,
+    /// The log directories of the replicas that are yet to be created.
+    placed: Mutex<BTreeMap<Key, DirectoryId>>,
+    /// Serializes each log directory's checkpoints. A lock is held from reading the replicas' offsets
+    /// until all of that directory's files are written.
+    checkpoints: BTreeMap<DirectoryId, Mutex<()>>,
     /// The logs that had lost records when they were opened.
     damaged: Mutex<BTreeSet<Key>>,
     /// The logs that a cluster recovery put back into use after they had been set aside as strays
@@ -144,11 +147,14 @@ impl<S: Shell> ReplicaSet<S> {
     ) -> Self {
         Self {
             me,
+            checkpoints: (log_dirs.roots())
+                .map(|(directory, _)| (directory, Mutex::default()))
+                .collect(),
             log_dirs,
             defaults,
             threads,
             held: RwLock::default(),
-            checkpoints: Mutex::default(),
+            placed: Mutex::default(),
             damaged: Mutex::default(),
             restored: Mutex::default(),
             unverified: Mutex::default(),

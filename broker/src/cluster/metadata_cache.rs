@@ -5,10 +5,12 @@
 //! the broker has applied its changes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use kuorum_metadata::image::{BrokerImage, MetadataImage};
+use kuorum_protocol::Timestamp;
 use tokio::sync::watch;
 
 /// Holds the metadata image that request handlers see, and the offset of the last metadata log
@@ -20,6 +22,7 @@ pub struct MetadataCache {
     caught_up: watch::Sender<bool>,
     departures: watch::Sender<()>,
     credential_deletions: watch::Sender<()>,
+    confirmed_at: AtomicI64,
 }
 
 impl Default for MetadataCache {
@@ -37,6 +40,7 @@ impl MetadataCache {
             caught_up: watch::Sender::new(false),
             departures: watch::Sender::new(()),
             credential_deletions: watch::Sender::new(()),
+            confirmed_at: AtomicI64::new(0),
         }
     }
 
@@ -49,6 +53,16 @@ impl MetadataCache {
     /// Returns the last applied offset of the metadata log, or −1 before the first entry.
     pub fn offset(&self) -> i64 {
         *self.offset.borrow()
+    }
+
+    /// Returns a time at which no change was committed that the image lacks.
+    pub fn confirmed_at(&self) -> Timestamp {
+        Timestamp(self.confirmed_at.load(Ordering::Acquire))
+    }
+
+    /// Notes that the active controller has confirmed the image as of `time`.
+    pub fn set_confirmed_at(&self, time: Timestamp) {
+        self.confirmed_at.store(time.0, Ordering::Release);
     }
 
     /// Publishes `image`, which is complete up to `offset`.

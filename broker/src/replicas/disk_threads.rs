@@ -46,6 +46,18 @@ impl DiskThreads {
     }
 }
 
+/// Runs `work` where it may block. Returns the default if the runtime is shutting down.
+pub(super) async fn blocking<T: Default + Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    match spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The runtime is shutting down.
+        Err(_) => T::default(),
+    }
+}
+
 /// Runs slow, blocking work such as truncation or decompression on the current thread, after
 /// handing this Tokio worker's other tasks to another thread.
 pub(crate) fn run_blocking<R>(work: impl FnOnce() -> R) -> R {

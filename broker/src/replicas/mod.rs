@@ -33,7 +33,7 @@ use kuorum_partition::replica_set::Defaults;
 use kuorum_process::Supervisor;
 use kuorum_storage::journal::JournalOptions;
 use kuorum_storage::{AnyDir, Flusher, LogDirs, OpenFiles};
-use kuorum_transport::{Clock, Dialing};
+use kuorum_transport::{BrokerDialer, Clock, Dialing};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ pub(crate) struct ReplicaServices {
     pub fetchers: Arc<Fetchers>,
     proposals: Arc<IsrProposals>,
     placements: Arc<Placements>,
-    network: Arc<dyn Dialing>,
+    dialer: BrokerDialer,
     clock: Clock,
     metrics: Arc<Metrics>,
     reclaim_threads: usize,
@@ -95,11 +95,12 @@ impl ReplicaServices {
             several_disks,
             own_threads: flusher.has_threads() && !several_disks,
         };
+        let dialer = BrokerDialer::new(network, &config.cluster_id);
         let fetchers = Arc::new(Fetchers::new(
             clock.clone(),
             Arc::clone(&cluster.membership),
             limits,
-            Arc::clone(&network),
+            dialer.clone(),
             (supervisor.clone(), Handle::current()),
             stop.clone(),
         ));
@@ -141,7 +142,7 @@ impl ReplicaServices {
             proposals,
             placements,
             reclaim_threads,
-            network,
+            dialer,
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
         }
@@ -191,6 +192,7 @@ impl ReplicaServices {
         let intervals = log_maintenance::Intervals {
             checkpoints: config.high_watermark_checkpoint_interval,
             retention: config.log_retention_check_interval,
+            offsets_retention: config.offsets_retention_check_interval,
         };
         let (events, clock) = (Arc::clone(&cluster.events), self.clock.clone());
         let task = log_maintenance::run(
@@ -252,7 +254,7 @@ impl ReplicaServices {
         self.archive.start(supervisor, stop);
 
         let links = LinkWatch {
-            peers: Peers::new(config.node_id, Arc::clone(&self.network), metadata()),
+            peers: Peers::new(config.node_id, self.dialer.clone(), metadata()),
             metadata: metadata(),
             membership: membership(),
             replicas: manager(),

@@ -13,7 +13,7 @@ mod reconcile;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +26,7 @@ use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, StorageFailure};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -47,6 +48,7 @@ use kuorum_partition::{Effects, Partition};
 use kuorum_storage::parallel::in_parallel;
 
 use hosts::Hosts;
+use reconcile::Applying;
 
 /// The number of logs that are opened, created or flushed in parallel.
 const THREADS: usize = 8;
@@ -71,9 +73,12 @@ pub struct ReplicaManager {
     hosts: Hosts,
     set: ReplicaSet<Hosts>,
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
-    /// The image last applied to the replicas. Locked while an image is applied or a replica is
-    /// recreated.
-    applied: Mutex<Arc<MetadataImage>>,
+    /// The newest image that the replicas were given.
+    image: Mutex<Arc<MetadataImage>>,
+    /// Locked while an image is applied or a replica is recreated.
+    applying: tokio::sync::Mutex<Applying>,
+    /// The log directories whose replicas have missed a change while their disk was hung.
+    behind: Mutex<BTreeSet<DirectoryId>>,
     start_requested: Notify,
     pub(super) deletion_lock: DeletionLock,
 }
@@ -134,7 +139,9 @@ impl ReplicaManager {
             set: ReplicaSet::new(hosts.me, log_dirs, defaults, THREADS),
             hosts,
             failures: Mutex::new(Some(failed)),
-            applied: Mutex::default(),
+            image: Mutex::default(),
+            applying: tokio::sync::Mutex::default(),
+            behind: Mutex::default(),
             start_requested: Notify::new(),
             deletion_lock: DeletionLock::default(),
         })
@@ -154,7 +161,7 @@ impl ReplicaManager {
     /// Restores the stray logs in `strays` (logs that the broker had kept but no longer used), and
     /// then lists every log for the controllers that are recovering the cluster. Blocks.
     pub fn inventory(&self, strays: &[StrayReport]) -> io::Result<Inventory> {
-        let _no_metadata_meanwhile = self.applied.lock();
+        let _no_metadata_meanwhile = self.applying.blocking_lock();
         for stray in strays {
             self.set.restore_stray(&self.hosts, stray)?;
         }
@@ -170,6 +177,12 @@ impl ReplicaManager {
     /// Every replica on this broker.
     pub fn all(&self) -> Vec<Arc<Hosted>> {
         self.set.all()
+    }
+
+    /// The replicas that are known to have their current settings, which retention and compaction need.
+    pub fn all_current(&self) -> Vec<Arc<Hosted>> {
+        let behind = self.behind.lock().clone();
+        (self.set).all_that(|hosted| !hosted.hangs() && !behind.contains(&hosted.directory))
     }
 
     /// Returns the replicas that need timer ticks, because they have a deadline or a lagging
@@ -198,15 +211,16 @@ impl ReplicaManager {
         std::mem::take(&mut *sinks.loads.lock())
     }
 
-    /// Writes the offset checkpoint files of the log directories. Blocks. See
+    /// Writes a log directory's offset checkpoint files. Blocks. See
     /// [`ReplicaSet::checkpoint_if_room`].
-    pub fn checkpoint(&self) {
-        self.set.checkpoint_if_room(&self.hosts);
+    pub fn checkpoint(&self, directory: DirectoryId) {
+        self.set.checkpoint_if_room(&self.hosts, directory);
     }
 
-    /// Writes the producer snapshots that are due. Blocks on the disk.
-    pub fn snapshot_producers(&self, interval: Duration) {
-        self.set.snapshot_producers(&self.hosts, interval);
+    /// Writes the producer snapshots that are due in a log directory. Blocks on the disk.
+    pub fn snapshot_producers(&self, directory: DirectoryId, interval: Duration) {
+        self.set
+            .snapshot_producers(&self.hosts, directory, interval);
     }
 
     /// How many replicas this broker holds.
@@ -240,28 +254,57 @@ impl ReplicaManager {
     /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
     /// now be reported to the controllers. An assignment can be reported once its log is durable,
     /// or if its directory has failed. An empty log in a failed directory is assigned to
-    /// `DirectoryId::LOST`. Since the log is empty, no records are lost.
+    /// `DirectoryId::LOST`. Since the log is empty, no records are lost. A replica on a hung disk is
+    /// reported without its sync, so that another one leads.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
-        let this = Arc::clone(self);
-        let made = tokio::task::spawn_blocking(move || {
-            let settled = in_parallel(THREADS, &placements, |(topic_id, index, directory)| {
-                let hosted = this.get(*topic_id, *index)?;
-                let has_failed = || {
-                    let mut failed = this.log_dirs().failed().into_iter();
-                    failed.any(|(one, _)| one == *directory)
-                };
-                let place = match hosted.sync_new_log() {
-                    true => *directory,
-                    false if !has_failed() => return None,
-                    false if hosted.is_empty() => DirectoryId::LOST,
-                    false => *directory,
-                };
-                Some((*topic_id, *index, place))
-            });
-            settled.into_iter().flatten().collect()
-        });
-        made.await
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+        let mut by_directory: BTreeMap<DirectoryId, Vec<Placement>> = BTreeMap::new();
+        for placement @ (_, _, directory) in placements {
+            by_directory.entry(directory).or_default().push(placement);
+        }
+        let mut settled = by_directory.remove(&DirectoryId::LOST).unwrap_or_default();
+        for (directory, placements) in by_directory {
+            let (this, new) = (Arc::clone(self), placements.clone());
+            let sync = move || in_parallel(THREADS, &new, |placement| this.sync_new(*placement));
+            let synced = match self.hangs(directory) {
+                true => None,
+                false => self.unless_hung(directory, &mut spawn_blocking(sync)).await,
+            };
+            match synced {
+                Some(synced) => settled.extend(synced.into_iter().flatten()),
+                None => settled.extend(placements),
+            }
+        }
+        settled
+    }
+
+    fn sync_new(&self, (topic_id, index, directory): Placement) -> Option<Placement> {
+        let hosted = self.get(topic_id, index)?;
+        let place = match hosted.sync_new_log() {
+            true => directory,
+            false if self.log_dirs().failure(directory).is_none() => return None,
+            false if hosted.is_empty() => DirectoryId::LOST,
+            false => directory,
+        };
+        Some((topic_id, index, place))
+    }
+
+    fn hangs(&self, directory: DirectoryId) -> bool {
+        let mut roots = self.log_dirs().roots();
+        roots.any(|(known, dir)| known == directory && dir.is_hung())
+    }
+
+    /// Waits for blocking work on a log directory. Returns `None` if its disk hangs first.
+    async fn unless_hung<R>(&self, directory: DirectoryId, work: &mut JoinHandle<R>) -> Option<R> {
+        loop {
+            match tokio::time::timeout(disk_watch::CHECK_INTERVAL, &mut *work).await {
+                Ok(Ok(result)) => return Some(result),
+                Ok(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down.
+                Ok(Err(_)) => std::future::pending().await,
+                Err(_) if self.hangs(directory) => return None,
+                Err(_) => {}
+            }
+        }
     }
 
     /// Waits for a DeleteRecords request, whose log start a tiered partition must commit.
@@ -279,7 +322,7 @@ impl ReplicaManager {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let _permit = self.deletion_lock.permit(timeout / 2).await;
         let this = Arc::clone(self);
-        let here = tokio::task::spawn_blocking(move || {
+        let here = spawn_blocking(move || {
             in_parallel(THREADS, &asked, |(hosted, before)| {
                 let delete = |partition: &mut Partition<_>, effects: &mut _| {
                     partition.begin_delete_records(*before, effects)
@@ -446,22 +489,14 @@ impl ReplicaManager {
                 // The disk has recovered. Apply the metadata changes that the replicas on it missed
                 // while it was hung.
                 let this = Arc::clone(self);
-                tokio::task::spawn_blocking(move || this.reconcile_all());
+                tokio::spawn(async move { this.apply_again(None).await });
             }
         }
     }
 
-    /// Whether a metadata change is waiting for a disk while none responds.
-    pub fn is_metadata_stuck(&self) -> bool {
-        self.applied.is_locked() && self.log_dirs().roots().all(|(_, dir)| dir.is_hung())
-    }
-
-    /// Whether the last applied metadata image lists this log directory as online. Returns true,
-    /// without waiting for the lock, if another thread is currently applying an image.
+    /// Whether the newest metadata lists this log directory as online.
     fn is_listed_online(&self, directory: DirectoryId) -> bool {
-        let Some(image) = self.applied.try_lock() else {
-            return true;
-        };
+        let image = self.image();
         let me = image.broker(self.hosts.me);
         me.is_some_and(|me| me.directories.contains(&directory))
     }

@@ -470,7 +470,7 @@ pub fn assign_directories(
     let broker = known_incarnation(image, id, request.broker_epoch)?;
     let mut after = image.clone();
     let mut records = Vec::new();
-    let mut all_online = true;
+    let mut cause = None;
     for (topic_id, index, directory) in &request.assignments {
         let Some(partition) = after.partition(*topic_id, *index) else {
             continue;
@@ -481,7 +481,12 @@ pub fn assign_directories(
         if directory.is_zero() || partition.directory(id) == Some(*directory) {
             continue;
         }
-        all_online &= broker.directories.contains(directory);
+        if !broker.directories.contains(directory) {
+            cause = Some("log directory offline");
+        } else if partition.directory(id) == Some(DirectoryId::LOST) {
+            // The partition may have no other replica that can lead.
+            cause = cause.or(Some("log directory online"));
+        }
         let mut directories = partition.directories.clone();
         directories.resize(partition.replicas.len(), DirectoryId::ZERO);
         directories[place] = *directory;
@@ -496,9 +501,9 @@ pub fn assign_directories(
         after.apply_records(image.offset(), std::slice::from_ref(&record));
         records.push(record);
     }
-    Ok(decided(match all_online {
-        true => records,
-        false => with_partition_changes(image, soft, records, id, "log directory offline"),
+    Ok(decided(match cause {
+        None => records,
+        Some(cause) => with_partition_changes(image, soft, records, id, cause),
     }))
 }
 

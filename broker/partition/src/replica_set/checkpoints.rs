@@ -1,10 +1,9 @@
 //! Writes the checkpoint files, from which the broker reads each log's offsets when it next starts.
 //!
-//! Invariant: only one checkpoint is in progress at a time. Recovery points and log start offsets
+//! Invariant: a log directory has one checkpoint at a time. Recovery points and log start offsets
 //! are written together with the high watermarks, so that all three stay consistent.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,32 +48,31 @@ impl<H> Default for Checkpoints<H> {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Writes the checkpoint files of every healthy log directory. Does nothing until the
-    /// controllers know which logs were found damaged at startup (`LogDirs::settle`), because a new
-    /// checkpoint would erase the evidence.
+    /// Writes the checkpoint files of every healthy log directory.
     pub fn checkpoint(&self, shell: &S) {
-        self.checkpoint_except(shell, &[]);
+        for (directory, _) in self.log_dirs.roots() {
+            self.checkpoint_directory(shell, directory);
+        }
     }
 
-    /// Like [`Self::checkpoint`], for a checkpoint that can be left out. It skips the disks that
-    /// have no space, where a waiting write would stop reads too.
-    pub fn checkpoint_if_room(&self, shell: &S) {
-        self.checkpoint_except(shell, &self.exhausted_directories());
+    /// Writes a checkpoint that can be left out. It skips a disk that has no space, where a waiting
+    /// write would stop reads too.
+    pub fn checkpoint_if_room(&self, shell: &S, directory: DirectoryId) {
+        if !self.is_exhausted(directory) {
+            self.checkpoint_directory(shell, directory);
+        }
     }
 
-    /// Writes the producer snapshots that are due, starting with those that shorten recovery most.
-    /// A log that has grown is due at least once per `interval`.
-    pub fn snapshot_producers(&self, shell: &S, interval: Duration) {
-        if !self.log_dirs.is_settled() {
+    /// Writes the producer snapshots that are due in `directory`, starting with those that shorten
+    /// recovery most. A log that has grown is due at least once per `interval`.
+    pub fn snapshot_producers(&self, shell: &S, directory: DirectoryId, interval: Duration) {
+        if !self.log_dirs.is_settled() || self.is_exhausted(directory) || self.hangs(directory) {
             return;
         }
-        let (now, exhausted) = (shell.now(), self.exhausted_directories());
-        let mut due = Vec::new();
-        for (_, (location, hosted)) in self.select(|_, _| true) {
-            if !exhausted.contains(&location.directory) && !self.hangs(location.directory) {
-                let bytes = shell.with(&hosted, |replica, _| replica.snapshot_due(now, interval));
-                due.extend(bytes.map(|bytes| (bytes, hosted)));
-            }
+        let (now, mut due) = (shell.now(), Vec::new());
+        for (_, (_, hosted)) in self.select(|_, location| location.directory == directory) {
+            let bytes = shell.with(&hosted, |replica, _| replica.snapshot_due(now, interval));
+            due.extend(bytes.map(|bytes| (bytes, hosted)));
         }
         due.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let started = shell.now().monotonic;
@@ -86,31 +84,25 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    fn exhausted_directories(&self) -> Vec<DirectoryId> {
-        let roots = self.log_dirs.roots();
-        let exhausted = roots.filter(|(_, dir)| dir.space_level() == SpaceLevel::Exhausted);
-        exhausted.map(|(directory, _)| directory).collect()
+    fn is_exhausted(&self, directory: DirectoryId) -> bool {
+        let mut roots = self.log_dirs.roots();
+        roots.any(|(known, dir)| known == directory && dir.space_level() == SpaceLevel::Exhausted)
     }
 
-    fn checkpoint_except(&self, shell: &S, skipped: &[DirectoryId]) {
-        if !self.log_dirs.is_settled() {
+    /// Does nothing until the controllers know which logs were found damaged at startup
+    /// (`LogDirs::settle`), because a new checkpoint would erase the evidence. A directory without
+    /// replicas gets its files too, which clears the entries of its former ones.
+    fn checkpoint_directory(&self, shell: &S, directory: DirectoryId) {
+        let works = self.log_dirs.failure(directory).is_none() && !self.hangs(directory);
+        if !works || !self.log_dirs.is_settled() {
             return;
         }
-        let Some(_round) = self.checkpoints.try_lock_for(LOCK_TIMEOUT) else {
+        let Some(_round) = self.checkpoints[&directory].try_lock_for(LOCK_TIMEOUT) else {
             return;
         };
-        // Also write checkpoint files for log directories that have no replicas, so that entries
-        // left by their former replicas are cleared.
-        let working = self.log_dirs.directories().into_iter();
-        let working = working.filter(|(directory, works)| *works && !self.hangs(*directory));
-        let working = working.filter(|(directory, _)| !skipped.contains(directory));
-        let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working
-            .map(|(directory, _)| (directory, Checkpoints::default()))
-            .collect();
-        for ((_, index), (location, hosted)) in self.select(|_, _| true) {
-            let Some(checkpoints) = directories.get_mut(&location.directory) else {
-                continue;
-            };
+        let mut checkpoints = Checkpoints::default();
+        let replicas = self.select(|_, location| location.directory == directory);
+        for ((_, index), (location, hosted)) in replicas {
             shell.maintain(&hosted, |replica, fx| replica.begin_writing_epochs(fx));
             let says = shell.maintain(&hosted, |replica, fx| replica.begin_checkpoint(fx));
             let line = |offset| (location.topic.to_string(), index, offset);
@@ -121,14 +113,12 @@ impl<S: Shell> ReplicaSet<S> {
             let prepared = says.prepared.map(|point| (hosted, point));
             checkpoints.prepared.extend(prepared);
         }
-        for (directory, checkpoints) in directories {
-            if let Err(error) = self.write(directory, &checkpoints) {
-                warn!(target: LOGGER, %directory, cause = %error, "a directory's checkpoints could not be written");
-                continue;
-            }
-            for (hosted, point) in checkpoints.prepared {
-                shell.with(&hosted, |replica, fx| replica.finish_checkpoint(point, fx));
-            }
+        if let Err(error) = self.write(directory, &checkpoints) {
+            warn!(target: LOGGER, %directory, cause = %error, "a directory's checkpoints could not be written");
+            return;
+        }
+        for (hosted, point) in checkpoints.prepared {
+            shell.with(&hosted, |replica, fx| replica.finish_checkpoint(point, fx));
         }
     }
 

@@ -4,28 +4,23 @@
 //! replica has already seen. A replica receives its topic's settings before it becomes a leader or
 //! follower.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::ownership::{Unassigned, missed_recovery};
 use kuorum_metadata::record::ConfigResource;
-use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
-use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
+use kuorum_metadata::{MetadataDelta, MetadataImage};
+use kuorum_protocol::{BrokerId, DirectoryId, Timestamp};
 use kuorum_replication::Assignment;
 use kuorum_replication::mirror::MirrorMode;
-use kuorum_storage::parallel::in_parallel;
-use kuorum_storage::{Log, LogError, PendingDeletion};
-use tracing::{error, info, warn};
+use kuorum_storage::PendingDeletion;
+use tracing::{info, warn};
 
 use super::unverified::end_of;
 use super::{Key, Location, ReplicaSet, Shell};
 use crate::LOGGER;
-use crate::partition::{Effects, Partition};
 use crate::topic_settings::TopicSettings;
-
-/// A partition that has a replica here, and its topic's name.
-pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 
 /// The work that a metadata change leaves for the caller to finish, because it may block.
 #[must_use]
@@ -36,9 +31,6 @@ pub struct RemainingWork<H> {
     pub deleted: Vec<PendingDeletion>,
     /// New replicas.
     pub created: Vec<Arc<H>>,
-    /// Replicas to which the metadata change was not applied, because their disk is hung and
-    /// accessing them could block. The caller must update them separately.
-    pub skipped: Vec<Key>,
 }
 
 /// Whether to delete or keep the files of a replica that this broker no longer hosts. The string is
@@ -55,12 +47,32 @@ impl<S: Shell> ReplicaSet<S> {
     /// Brings this broker's replicas in line with the cluster metadata in `image`: deletes removed
     /// replicas, creates logs for new ones, and updates settings and roles. `delta` says what has
     /// changed since the previous image. Without it, every partition is processed.
+    ///
+    /// This takes the log directories in turn. A caller that must not wait for a hung one runs
+    /// [`Self::prepare`] and [`Self::apply_in`] itself.
     pub fn apply(
         &self,
         shell: &S,
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> RemainingWork<S::Hosted> {
+        let (mut deleted, mut created) = (Vec::new(), Vec::new());
+        loop {
+            self.prepare(image, delta);
+            for (directory, _) in self.log_dirs.roots() {
+                let left =
+                    self.apply_in(shell, image, delta, directory, &self.placed_in(directory));
+                deleted.extend(left.deleted);
+                created.extend(left.created);
+            }
+            if !self.has_misplaced() {
+                return RemainingWork { deleted, created };
+            }
+        }
+    }
+
+    /// Does the part of a change that concerns all log directories. Only the first call does I/O.
+    pub fn prepare(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) {
         self.log_dirs
             .set_checksums(image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL);
         // Allow checkpoints to be written. They were blocked since startup, because the old
@@ -69,20 +81,38 @@ impl<S: Shell> ReplicaSet<S> {
         // which logs are damaged.
         self.log_dirs.settle();
         self.unverified.lock().update(self.me, image);
-        let unassigned = self.unassigned(shell, image, delta);
-        RemainingWork {
-            deleted: self.drop_replicas(shell, image, &unassigned),
-            created: self.create_missing(shell, image, &self.missing(image, delta)),
-            skipped: self.update_replicas(shell, image, delta),
-        }
+        self.place_missing(image, delta);
     }
 
-    /// The replicas that the metadata does not assign to this broker.
+    /// Applies a [prepared](Self::prepare) change to the replicas in one log directory, and creates
+    /// those that were [placed](Self::placed_in) there. On a hung disk it only updates replicas, so
+    /// the whole image must be applied again once the disk responds.
+    pub fn apply_in(
+        &self,
+        shell: &S,
+        image: &MetadataImage,
+        delta: Option<&MetadataDelta>,
+        directory: DirectoryId,
+        placed: &[Key],
+    ) -> RemainingWork<S::Hosted> {
+        let (unassigned, placed) = match self.hangs(directory) {
+            true => (Vec::new(), &[][..]),
+            false => (self.unassigned(shell, image, delta, directory), placed),
+        };
+        let deleted = self.drop_replicas(shell, image, &unassigned);
+        let created = self.create_in(shell, image, directory, placed);
+        self.update_replicas(shell, image, delta, directory);
+        self.finish_placing(directory, placed);
+        RemainingWork { deleted, created }
+    }
+
+    /// The replicas in `directory` that the metadata does not assign to this broker.
     fn unassigned(
         &self,
         shell: &S,
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
+        directory: DirectoryId,
     ) -> Vec<Key> {
         let is_touched = |key: &Key| {
             delta.is_none_or(|delta| {
@@ -93,16 +123,17 @@ impl<S: Shell> ReplicaSet<S> {
             let partition = image.partition(key.0, key.1);
             partition.is_none_or(|partition| !partition.replicas.contains(&self.me))
         };
-        let mut unassigned = self.select(|key, _| is_touched(key) && is_elsewhere(key));
-        unassigned.retain(|(key, (location, hosted))| {
-            !self.hangs(location.directory)
-                && image.partition(key.0, key.1).is_none_or(|partition| {
-                    // The controllers bump a partition's leader epoch when they remove one of its
-                    // replicas. So if this replica has already seen a later leader epoch than the
-                    // one in `image`, then `image` is stale, and the replica must be kept.
-                    let known_end = shell.with(hosted, |replica, _| replica.known_end());
-                    known_end <= partition.leader_epoch
-                })
+        let mut unassigned = self.select(|key, location| {
+            location.directory == directory && is_touched(key) && is_elsewhere(key)
+        });
+        unassigned.retain(|(key, (_, hosted))| {
+            image.partition(key.0, key.1).is_none_or(|partition| {
+                // The controllers bump a partition's leader epoch when they remove one of its
+                // replicas. So if this replica has already seen a later leader epoch than the
+                // one in `image`, then `image` is stale, and the replica must be kept.
+                let known_end = shell.with(hosted, |replica, _| replica.known_end());
+                known_end <= partition.leader_epoch
+            })
         });
         unassigned.into_iter().map(|(key, _)| key).collect()
     }
@@ -174,7 +205,10 @@ impl<S: Shell> ReplicaSet<S> {
         }
         // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
         // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
-        self.checkpoint_if_room(shell);
+        let directories = nameless.iter().map(|(_, location, _)| location.directory);
+        for directory in BTreeSet::from_iter(directories) {
+            self.checkpoint_if_room(shell, directory);
+        }
         // Rename the removed replicas' log directories now, so that their names are free if the
         // next metadata change assigns the same partition to this broker again.
         nameless
@@ -217,105 +251,14 @@ impl<S: Shell> ReplicaSet<S> {
         })
     }
 
-    /// Returns the partitions that are assigned to this broker but have no local replica. If
-    /// `delta` is given, only the partitions that it lists as changed are considered.
-    fn missing(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Assigned> {
-        let held = self.held.read();
-        let is_missing = |key: &Key, partition: &PartitionImage| {
-            partition.replicas.contains(&self.me) && !held.contains_key(key)
-        };
-        let assigned = |key: &Key| {
-            let topic = image.topic_by_id(key.0)?;
-            let partition = topic.partition(key.1)?;
-            is_missing(key, partition)
-                .then(|| (*key, Arc::from(topic.name.as_str()), Arc::clone(partition)))
-        };
-        match delta {
-            None => image
-                .partitions()
-                .filter_map(|(topic, index, _)| assigned(&(topic.id, index)))
-                .collect(),
-            Some(delta) => delta
-                .partitions_changed
-                .iter()
-                .filter_map(assigned)
-                .collect(),
-        }
-    }
-
-    /// Creates the logs of the missing replicas in parallel.
-    pub fn create_missing(
-        &self,
-        shell: &S,
-        image: &MetadataImage,
-        missing: &[Assigned],
-    ) -> Vec<Arc<S::Hosted>> {
-        let created = in_parallel(self.threads, missing, |(key, topic, partition)| {
-            // The metadata places this replica in a log directory that has failed or may be
-            // unreadable. Its records may still be there, so do not create an empty log in another
-            // directory (KAFKA-16234).
-            if let Some(directory) = partition.directory(self.me)
-                && self.log_dirs.may_be_offline(directory)
-            {
-                warn!(target: LOGGER, %topic, partition = key.1, %directory,
-                      "a replica stays offline with its directory");
-                return None;
-            }
-            let settings = self.settings(image, topic);
-            match self.create_log(shell, topic, *key, &settings) {
-                Ok((directory, log)) => {
-                    let identity = self.identity(topic, *key);
-                    let mut replica = Partition::new(identity, log, settings.terms, Offset::ZERO);
-                    replica.set_salvage_policy(settings.salvage);
-                    let remote = image.remote_log(key.0, key.1);
-                    // No request waits for a new replica, so the effects can be dropped.
-                    replica.set_archive(settings.archive, remote, &mut Effects::default());
-                    Some(self.hold(shell, replica, directory, Some(partition)))
-                }
-                Err(error) => {
-                    error!(target: LOGGER, %topic, partition = key.1, cause = %error, "a log could not be created");
-                    None
-                }
-            }
-        });
-        let created: Vec<_> = created.into_iter().flatten().collect();
-        if !created.is_empty() {
-            info!(target: LOGGER, logs = created.len(), "created new logs");
-        }
-        created
-    }
-
-    /// Creates a log, trying another directory if the chosen one fails.
-    fn create_log(
-        &self,
-        shell: &S,
-        topic: &str,
-        (topic_id, index): Key,
-        settings: &TopicSettings,
-    ) -> Result<(DirectoryId, Log<S::Dir>), LogError> {
-        let log_dirs = &self.log_dirs;
-        loop {
-            let failed = log_dirs.failed().len();
-            let config = settings.log.clone();
-            let created = log_dirs.create_log(topic, index, topic_id, config, shell.now());
-            let fails_no_more = || log_dirs.failed().len() == failed;
-            match created {
-                Err(error) if fails_no_more() => return Err(error),
-                Err(error) => warn!(target: LOGGER, %topic, partition = index, cause = %error,
-                    "a log could not be created because its directory has failed; trying the next directory"),
-                Ok(created) => return Ok(created),
-            }
-        }
-    }
-
-    /// Applies changed settings and assignments to the replicas. Returns those skipped because
-    /// their disk is hung.
+    /// Applies changed settings and assignments to the replicas in `directory`.
     fn update_replicas(
         &self,
         shell: &S,
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
-    ) -> Vec<Key> {
+        directory: DirectoryId,
+    ) {
         let is_changed =
             |key: &Key| delta.is_none_or(|delta| delta.partitions_changed.contains(key));
         // A change to any broker can affect which replicas may join an ISR, so every replica must
@@ -323,27 +266,23 @@ impl<S: Shell> ReplicaSet<S> {
         let brokers_changed = delta.is_none_or(|delta| !delta.brokers_changed.is_empty());
         let configured = Configured::of(delta, self.me);
         if delta.is_none_or(|delta| delta.mirrors_changed) {
-            self.update_mirror_modes(shell, image);
+            self.update_mirror_modes(shell, image, directory);
         }
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
-        let mut skipped = Vec::new();
         let is_archive_changed =
             |key: &Key| delta.is_none_or(|delta| delta.archives_changed.contains(key));
         let concerned = self.select(|key, location| {
-            is_changed(key)
-                || is_archive_changed(key)
-                || brokers_changed
-                || configured.contains(&location.topic)
+            location.directory == directory
+                && (is_changed(key)
+                    || is_archive_changed(key)
+                    || brokers_changed
+                    || configured.contains(&location.topic))
         });
         for (key, (location, hosted)) in concerned {
             let partition = image.partition(key.0, key.1);
             if partition.is_none_or(|partition| !partition.replicas.contains(&self.me)) {
                 // The metadata does not assign this replica to this broker, but the replica was
                 // kept, for example because the metadata is stale. Do not update it.
-                continue;
-            }
-            if self.hangs(location.directory) {
-                skipped.extend(is_changed(&key).then_some(key));
                 continue;
             }
             if configured.contains(&location.topic) || is_archive_changed(&key) {
@@ -368,17 +307,15 @@ impl<S: Shell> ReplicaSet<S> {
             };
             self.assign(shell, image, key, cause);
         }
-        skipped
     }
 
     /// Applies changes to mirrors, most of which change no partition's assignment. All replicas are
     /// visited, because the image no longer lists the topics of a deleted mirror.
-    fn update_mirror_modes(&self, shell: &S, image: &MetadataImage) {
-        for ((topic_id, index), (location, hosted)) in self.select(|_, _| true) {
-            if !self.hangs(location.directory) {
-                let mode = MirrorMode::of(image, topic_id, index);
-                shell.with(&hosted, |replica, _| replica.set_mirror_mode(mode));
-            }
+    fn update_mirror_modes(&self, shell: &S, image: &MetadataImage, directory: DirectoryId) {
+        let replicas = self.select(|_, location| location.directory == directory);
+        for ((topic_id, index), (_, hosted)) in replicas {
+            let mode = MirrorMode::of(image, topic_id, index);
+            shell.with(&hosted, |replica, _| replica.set_mirror_mode(mode));
         }
     }
 

@@ -191,11 +191,6 @@ impl Context {
         }
     }
 
-    /// Whether a hung disk keeps this broker's metadata out of date.
-    pub fn is_metadata_stuck(&self) -> bool {
-        self.services.replicas.is_metadata_stuck()
-    }
-
     /// Whether this broker's replica fetcher has had a response from `leader` in the last `within`.
     pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
         self.services.replicas.responded_within(leader, within)

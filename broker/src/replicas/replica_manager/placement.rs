@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kuorum_metadata::MetadataDelta;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{DirectoryId, PartitionIndex};
 use tracing::{info, warn};
@@ -31,6 +32,8 @@ impl ReplicaManager {
     /// directory. POLICY_VIOLATION if the request cannot be stored. INVALID_REQUEST, with a
     /// logged warning, if the replica is in another directory and cannot be moved.
     pub async fn place(self: &Arc<Self>, requests: Vec<DirRequest>) -> Vec<Result<(), ErrorCode>> {
+        // No replica may be created or deleted meanwhile.
+        let _applying = self.applying.lock().await;
         let this = Arc::clone(self);
         let placed = tokio::task::spawn_blocking(move || {
             let place = |(topic, index, path): &DirRequest| this.place_one(topic, *index, path);
@@ -49,16 +52,15 @@ impl ReplicaManager {
     ) -> Result<(), ErrorCode> {
         let log_dirs = self.log_dirs();
         let wanted: DirectoryId = match log_dirs.directory_at(path) {
-            Some((directory, true)) => directory,
-            Some((_, false)) => return Err(ErrorCode::KafkaStorageError),
+            Some((directory, true)) if !self.hangs(directory) => directory,
+            Some(_) => return Err(ErrorCode::KafkaStorageError),
             None => return Err(ErrorCode::LogDirNotFound),
         };
-        // Hold the lock so that no replica is created or deleted meanwhile.
-        let image = self.applied.lock();
-        let known = image.topic(topic);
-        let known = known.and_then(|known| Some((known.id, known.partition(index)?)));
-        let hosted = known.and_then(|(id, _)| self.get(id, index));
-        let (Some((topic_id, partition)), Some(hosted)) = (known, hosted) else {
+        let image = self.image();
+        let known = image
+            .topic(topic)
+            .filter(|known| known.partition(index).is_some());
+        let Some(hosted) = known.and_then(|known| self.get(known.id, index)) else {
             return match log_dirs.prefer(topic, index, wanted) {
                 true => Err(ErrorCode::ReplicaNotAvailable),
                 false => Err(ErrorCode::PolicyViolation),
@@ -71,9 +73,10 @@ impl ReplicaManager {
             }
             return Ok(());
         }
-        if !hosted.awaits_dir_request.load(Ordering::Relaxed)
-            || !log_dirs.prefer(topic, index, wanted)
-        {
+        if hosted.hangs() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        if !hosted.awaits_dir_request.load(Ordering::Relaxed) {
             warn!(topic, partition = index, directory = %hosted.directory, wanted = path,
                   "moving a replica between log directories is not supported; reassign it to another broker \
                    and back, naming the directory");
@@ -85,10 +88,12 @@ impl ReplicaManager {
             directory = path,
             "recreating an incoming replica in the requested directory"
         );
-        let key = (topic_id, index);
+        let key = hosted.key();
         self.remove(self.set.drop_replicas(&self.hosts, &image, &[key]));
-        let missing = [(key, Arc::from(topic), Arc::clone(partition))];
-        let made = self.set.create_missing(&self.hosts, &image, &missing).pop();
+        let made = self
+            .set
+            .create_in(&self.hosts, &image, wanted, &[key])
+            .pop();
         let made = made.ok_or(ErrorCode::KafkaStorageError)?;
         made.awaits_dir_request.store(false, Ordering::Relaxed);
         let cause = "created in another directory";
@@ -109,26 +114,23 @@ impl ReplicaManager {
         let this = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep(DIR_REQUEST_WAIT).await;
-            let end = move || {
-                if let Some(this) = this.upgrade() {
-                    this.stop_awaiting_dirs(&keys);
-                }
-            };
-            // This fails only if the broker is shutting down.
-            drop(tokio::task::spawn_blocking(end).await);
+            if let Some(this) = this.upgrade() {
+                this.stop_awaiting_dirs(&keys).await;
+            }
         });
     }
 
     /// Ends the wait for an AlterReplicaLogDirs request for the replicas in `keys`. Those that were
     /// still waiting start to fetch from their leaders.
-    pub(super) fn stop_awaiting_dirs(self: &Arc<Self>, keys: &[Key]) {
-        let image = self.applied.lock();
-        for key in keys {
+    pub(super) async fn stop_awaiting_dirs(self: &Arc<Self>, keys: &[Key]) {
+        let was_waiting = |key: &Key| {
             let hosted = self.get(key.0, key.1);
-            if hosted.is_some_and(|hosted| hosted.awaits_dir_request.swap(false, Ordering::Relaxed))
-            {
-                self.set.assign(&self.hosts, &image, *key, "a reassignment");
-            }
-        }
+            hosted.is_some_and(|hosted| hosted.awaits_dir_request.swap(false, Ordering::Relaxed))
+        };
+        let delta = MetadataDelta {
+            partitions_changed: keys.iter().copied().filter(was_waiting).collect(),
+            ..MetadataDelta::default()
+        };
+        self.apply_again(Some(delta)).await;
     }
 }

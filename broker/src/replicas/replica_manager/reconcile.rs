@@ -1,17 +1,27 @@
-//! Applies metadata changes to the replicas. Slow work, such as removing files or updating replicas
-//! on a hung disk, runs in the background.
+//! Applies metadata changes to the replicas, with one worker for each log directory.
 //!
-//! Invariant: changes are applied one at a time, in order.
+//! Invariant: a directory gets one change at a time, in order. No change waits for a disk that is
+//! known to hang. Such a directory gets the whole image once it responds.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::PendingDeletion;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::warn;
 
 use super::ReplicaManager;
-use kuorum_partition::replica_set::{Key, Opened};
+use crate::replicas::disk_threads::blocking;
+use kuorum_partition::replica_set::Opened;
+
+/// The workers that were left waiting for a hung disk.
+pub(super) type Applying = HashMap<DirectoryId, JoinHandle<()>>;
+
+/// An image, and what has changed since the previous one. Without a delta, anything may have.
+type Change = Arc<(Arc<MetadataImage>, Option<MetadataDelta>)>;
 
 impl ReplicaManager {
     /// Applies a metadata change: creates logs, updates roles and settings, and deletes removed
@@ -21,13 +31,22 @@ impl ReplicaManager {
         if delta.as_ref().is_some_and(MetadataDelta::is_empty) {
             return;
         }
-        let (this, image) = (Arc::clone(self), Arc::clone(image));
-        // Use a blocking thread, because creating and truncating logs blocks.
-        let acted =
-            tokio::task::spawn_blocking(move || this.reconcile(&image, delta.as_ref())).await;
-        if let Err(panic) = acted {
-            std::panic::resume_unwind(panic.into_panic());
+        let mut applying = self.applying.lock().await;
+        *self.image.lock() = Arc::clone(image);
+        self.reconcile(&mut applying, delta).await;
+    }
+
+    /// Applies the newest image again, to what `delta` names.
+    pub(super) async fn apply_again(self: &Arc<Self>, delta: Option<MetadataDelta>) {
+        let mut applying = self.applying.lock().await;
+        // The initial image is empty, so every log would be mistaken for an unknown one.
+        if self.log_dirs().is_settled() {
+            self.reconcile(&mut applying, delta).await;
         }
+    }
+
+    pub(super) fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.image.lock())
     }
 
     /// Opens the logs whose `partition.metadata` is damaged, and adds them to `opened`.
@@ -37,7 +56,7 @@ impl ReplicaManager {
         image: Arc<MetadataImage>,
     ) -> Opened {
         let this = Arc::clone(self);
-        let restored = tokio::task::spawn_blocking(move || {
+        let restored = spawn_blocking(move || {
             this.set.restore_topic_ids(&this.hosts, &mut opened, &image);
             opened
         });
@@ -52,36 +71,79 @@ impl ReplicaManager {
             .complete_deletions(&self.hosts, directory, is_short);
     }
 
-    fn reconcile(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
-        let mut applied = self.applied.lock();
-        self.update(image, delta);
-        *applied = Arc::clone(image);
-    }
-
-    /// Reapplies the whole image, for partitions that missed changes while their disk was hung.
-    pub(super) fn reconcile_all(self: &Arc<Self>) {
-        let applied = self.applied.lock();
-        // Do nothing until the first image has been applied. The initial image is empty, so every
-        // log would be mistaken for one that the controllers do not know.
-        if self.log_dirs().is_settled() {
-            self.update(&applied, None);
+    async fn reconcile(self: &Arc<Self>, applying: &mut Applying, delta: Option<MetadataDelta>) {
+        let change: Change = Arc::new((self.image(), delta));
+        loop {
+            let (this, prepared) = (Arc::clone(self), Arc::clone(&change));
+            blocking(move || this.prepare(&prepared.0, prepared.1.as_ref())).await;
+            let workers = self.log_dirs().roots().map(|(directory, _)| {
+                let worker = self.apply_in(directory, applying.remove(&directory), &change);
+                async move { Some((directory, worker.await?)) }
+            });
+            let workers: Vec<_> = workers.collect();
+            applying.extend(join_all(workers).await.into_iter().flatten());
+            if !self.set.has_misplaced() {
+                break;
+            }
         }
+        let membership = &self.hosts.sinks.membership;
+        membership.set_unverified(self.set.unverified());
     }
 
-    fn update(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
+    fn prepare(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) {
         self.update_addresses(image);
         self.hosts.dependencies.fetchers.configure(image);
         self.hosts.sinks.throttle.configure(image, self.hosts.me);
-        let left = self.set.apply(&self.hosts, image, delta);
-        self.hosts
-            .sinks
-            .membership
-            .set_unverified(self.set.unverified());
-        self.remove(left.deleted);
-        self.await_dir_requests(&left.created);
-        for key in left.skipped {
-            self.update_in_background(image, key);
+        self.set.prepare(image, delta);
+    }
+
+    /// Applies a change in one log directory, after its `earlier` worker has finished. Returns the
+    /// worker that still waits for the disk, if one does.
+    async fn apply_in(
+        self: &Arc<Self>,
+        directory: DirectoryId,
+        earlier: Option<JoinHandle<()>>,
+        change: &Change,
+    ) -> Option<JoinHandle<()>> {
+        let mut waiting = earlier;
+        if let Some(worker) = &mut waiting
+            && (worker.is_finished() || !self.hangs(directory))
+            && self.unless_hung(directory, worker).await.is_some()
+        {
+            waiting = None;
         }
+        if waiting.is_none() {
+            let mut worker = self.start_worker(directory, Arc::clone(change));
+            let is_done = self.unless_hung(directory, &mut worker).await.is_some();
+            waiting = (!is_done).then_some(worker);
+        }
+        if waiting.is_none() && !self.hangs(directory) {
+            self.behind.lock().remove(&directory);
+            return None;
+        }
+        self.behind.lock().insert(directory);
+        // Unless the controllers learn that these replicas do not exist, one of them may be a leader.
+        for (topic_id, index) in self.set.placed_in(directory) {
+            let partition = change.0.partition(topic_id, index);
+            if partition.is_some_and(|it| it.directory(self.hosts.me) != Some(DirectoryId::LOST)) {
+                let placements = &self.hosts.dependencies.placements;
+                placements.push(topic_id, index, DirectoryId::LOST);
+            }
+        }
+        waiting
+    }
+
+    fn start_worker(self: &Arc<Self>, directory: DirectoryId, change: Change) -> JoinHandle<()> {
+        let (this, placed) = (Arc::clone(self), self.set.placed_in(directory));
+        let is_behind = self.behind.lock().contains(&directory);
+        spawn_blocking(move || {
+            let (image, delta) = (&change.0, change.1.as_ref().filter(|_| !is_behind));
+            let left = this
+                .set
+                .apply_in(&this.hosts, image, delta, directory, &placed);
+            this.remove(left.deleted);
+            this.await_dir_requests(&left.created);
+        })
     }
 
     fn update_addresses(&self, image: &MetadataImage) {
@@ -91,21 +153,6 @@ impl ReplicaManager {
             Some((broker.id, format!("{}:{}", address.host, address.port)))
         });
         self.hosts.dependencies.fetchers.set_addresses(addresses);
-    }
-
-    /// Applies the image to a replica on a hung disk in the background, so that other replicas do
-    /// not wait. The whole image is reapplied once the disk recovers.
-    fn update_in_background(self: &Arc<Self>, image: &Arc<MetadataImage>, key: Key) {
-        let Some(hosted) = self.get(key.0, key.1) else {
-            return;
-        };
-        let threads = Arc::clone(hosted.disk_threads());
-        let (this, image) = (Arc::clone(self), Arc::clone(image));
-        let update = move || {
-            let cause = "its disk is not responding";
-            this.set.assign(&this.hosts, &image, key, cause);
-        };
-        tokio::spawn(async move { threads.run(update).await });
     }
 
     /// Removes the files of deleted logs on a background thread, because they may be many and

@@ -23,6 +23,13 @@ fn directory(number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(number))
 }
 
+fn checkpoint(broker: &TestBroker) {
+    let replicas = &broker.services.replicas;
+    for (directory, _) in replicas.log_dirs().roots() {
+        replicas.checkpoint(directory);
+    }
+}
+
 fn registration(id: i32, online: &[u128], fenced: bool, leaving: bool) -> MetadataRecord {
     MetadataRecord::RegisterBroker(RegisterBroker {
         broker_id: BrokerId(id),
@@ -49,7 +56,7 @@ async fn the_checkpoints_forget_a_topic_before_its_name_is_free() {
         let path = std::path::Path::new(dir).join("log-start-offset-checkpoint");
         std::fs::read_to_string(path).expect("a checkpoint")
     };
-    broker.services.replicas.checkpoint();
+    checkpoint(&broker);
     assert_eq!(log_starts(), "0\n1\norders 0 0\n");
     let topic_id = topic_id("orders");
     broker
@@ -70,7 +77,7 @@ async fn data_loss_found_at_startup_persists_until_the_controllers_know() {
     }
     hosted.flush_now();
     drop(hosted);
-    broker.services.replicas.checkpoint();
+    checkpoint(&broker);
     let lose_the_end = |data: &std::path::Path| {
         let log = data.join("orders-0/00000000000000000000.log");
         let file = std::fs::File::options().write(true).open(log).unwrap();
@@ -85,7 +92,7 @@ async fn data_loss_found_at_startup_persists_until_the_controllers_know() {
             .log_states(&opened, &MetadataImage::default());
         let state = states.get(topic_id("orders"), 0);
         assert_eq!(state, LogState::Behind, "start {start}");
-        broker.services.replicas.checkpoint();
+        checkpoint(&broker);
         broker = broker.killed(|_| {});
     }
 }
@@ -148,7 +155,7 @@ async fn a_damaged_topic_id_is_restored_but_another_topics_is_not() {
             ..PartitionRecord::of(id, 0, vec![BrokerId(1)])
         };
         drop(hosted);
-        broker.services.replicas.checkpoint();
+        checkpoint(&broker);
         let broker = broker.killed(|data| {
             std::fs::write(data.join("orders-0/partition.metadata"), &text).unwrap()
         });
@@ -213,7 +220,7 @@ async fn what_a_power_cut_left_of_a_log() {
             hosted.flush_now();
         }
         drop(hosted);
-        broker.services.replicas.checkpoint();
+        checkpoint(&broker);
         let broker = broker.killed(|data| {
             std::fs::write(data.join(".boot-id"), "another").unwrap();
             let log = data.join("orders-0/00000000000000000000.log");
@@ -247,7 +254,7 @@ async fn nothing_expires_before_the_topics_config_is_known() {
     appended.expect("it leads");
     hosted.flush_now();
     drop(hosted);
-    broker.services.replicas.checkpoint();
+    checkpoint(&broker);
     let broker = broker.killed(|_| {});
     broker.services.replicas.open_found();
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
@@ -605,7 +612,8 @@ async fn a_replica_is_created_in_the_requested_directory_and_never_moved() {
     broker
         .services
         .replicas
-        .stop_awaiting_dirs(&[(topic_id("late"), 0)]);
+        .stop_awaiting_dirs(&[(topic_id("late"), 0)])
+        .await;
     assert!(!waits("late"));
 }
 
@@ -646,24 +654,72 @@ async fn the_longer_of_two_logs_is_used_and_the_other_is_kept() {
     }
 }
 
+/// A write that hangs holds its replica's lock, and the disk counts as hung only later.
 #[tokio::test]
-async fn metadata_is_stuck_only_while_a_change_waits_for_a_hung_disk() {
-    let broker = TestBroker::with(&[]).await;
-    let (replicas, cx) = (&broker.services.replicas, broker.client());
-    for row @ (is_applying, is_hung) in [(true, false), (false, true), (true, true)] {
-        let _applying = is_applying.then(|| replicas.applied.lock());
-        for (_, dir) in replicas.log_dirs().roots() {
-            dir.activity().set_hung(is_hung);
+#[expect(
+    clippy::await_holding_lock,
+    reason = "the lock stands for a hung write"
+)]
+async fn a_hung_disk_delays_the_metadata_of_its_own_replicas_only() {
+    let second_disk = |data: &std::path::Path| {
+        let dir = kuorum_storage::RealDir::new(data.with_file_name("gone"));
+        kuorum_storage::LogDirs::format(&dir, crate::testing::CLUSTER, 1, directory(78)).unwrap();
+    };
+    let broker = TestBroker::with(&[]).await.killed(second_disk);
+    let replicas = &broker.services.replicas;
+    let create = |topic: &str| {
+        let (name, topic_id) = (topic.to_owned(), topic_id(topic));
+        let partition = PartitionRecord::of(topic_id, 0, vec![BrokerId(1)]);
+        [
+            MetadataRecord::Topic { name, topic_id },
+            MetadataRecord::Partition(partition),
+        ]
+    };
+    let remove = |topic| MetadataRecord::RemoveTopic {
+        topic_id: topic_id(topic),
+    };
+    let leads = |topic| {
+        let hosted = replicas.get(topic_id(topic), 0);
+        hosted.map(|hosted| hosted.with(|partition, _| partition.is_leader()))
+    };
+    broker
+        .apply_metadata([create("stuck"), create("old")].concat())
+        .await;
+    let stuck = replicas.get(topic_id("stuck"), 0).unwrap();
+    let write = stuck.state.lock();
+    let change = [&[remove("stuck")][..], &create("new-1"), &create("new-2")].concat();
+    let applied = broker.apply_metadata(change);
+    let mut applied = std::pin::pin!(applied);
+    let one_is_created = async {
+        while replicas.len() < 3 {
+            tokio::task::yield_now().await;
         }
-        assert_eq!(cx.is_metadata_stuck(), is_applying && is_hung, "{row:?}");
+    };
+    tokio::select! {
+        () = &mut applied => panic!("the change waits until the disk counts as hung"),
+        () = one_is_created => {}
     }
+    stuck.pulse.set_hung(true);
+    applied.await;
+    let change = [&[remove("old")][..], &create("new-3")].concat();
+    broker.apply_metadata(change).await;
+    assert_eq!((leads("old"), leads("new-3")), (None, Some(true)));
+    assert_eq!(replicas.set.placed_in(stuck.directory).len(), 1);
+    assert_eq!(replicas.all_current().len(), 2);
+
+    drop(write);
+    stuck.pulse.set_hung(false);
+    replicas.apply_again(None).await;
+    let leading = ["stuck", "new-1", "new-2"].map(leads);
+    assert_eq!(leading, [None, Some(true), Some(true)]);
+    assert_eq!(replicas.all_current().len(), 3);
 }
 
 #[tokio::test]
 async fn deleting_a_topic_writes_no_checkpoint_to_a_disk_without_space() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let (replicas, topic_id) = (&broker.services.replicas, topic_id("orders"));
-    replicas.checkpoint();
+    checkpoint(&broker);
     for (_, dir) in replicas.log_dirs().roots() {
         dir.activity()
             .space()

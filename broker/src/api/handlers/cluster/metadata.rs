@@ -36,10 +36,6 @@ pub async fn metadata(
     request: MetadataRequest,
     version: i16,
 ) -> Reply<MetadataResponse> {
-    if cx.is_metadata_stuck() {
-        // A client that got an answer would keep asking this broker, and never find the leaders.
-        return Reply::Close("a hung disk keeps this broker's metadata out of date".to_owned());
-    }
     let query = MetadataQuery::read(&request, version);
     let image = cx.metadata.image();
     let mut refused = BTreeMap::new();
