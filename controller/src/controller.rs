@@ -42,6 +42,7 @@ use crate::tasks::balancer;
 use crate::tasks::config_files;
 use crate::tasks::disk_space;
 use crate::tasks::probe;
+use crate::tasks::reductions;
 use crate::tasks::salvage_replay::Replays;
 use crate::tasks::ticker;
 use crate::tasks::tls_probes;
@@ -354,6 +355,16 @@ impl Controller {
         supervisor.spawn_until_shutdown(
             "advertised address probe",
             advertised_addresses::run(active.clone(), network.clone(), clock.clone()),
+        );
+        let cluster_id = quorum.identity().cluster_id.clone();
+        supervisor.spawn_until_shutdown(
+            "check of last replicas",
+            reductions::run(
+                active.clone(),
+                broker_client.clone(),
+                cluster_id,
+                clock.clone(),
+            ),
         );
         supervisor.spawn_until_shutdown(
             "config files",

@@ -208,7 +208,7 @@ impl Node {
         failure: Option<&NodeFailure>,
         abort: impl Future<Output = ()>,
     ) -> Result<()> {
-        // The broker of a second cluster must not acknowledge records while it shuts down.
+        // The broker of a second cluster or history must not acknowledge records while it shuts down.
         let controller = self.controller.as_ref();
         if controller.is_some_and(|it| it.role.quorum().is_superseded()) {
             self.broker = None;

@@ -46,8 +46,8 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
-/// A file that is written when this directory's quorum turns out to be a second one, and that says
-/// so. A controller refuses to start while this file exists.
+/// A file that is written when this directory's quorum turns out to be a second one, or to have
+/// another history, and that says so. A controller refuses to start while this file exists.
 pub(crate) const SUPERSEDED: Kind = Kind {
     name: "superseded",
     magic: "KUORUM-SUPERSEDED",

@@ -402,7 +402,7 @@ impl<D: Dir> LogStore<D> {
         complete.await.unwrap_or_else(|_| Err(gone()))
     }
 
-    fn entries(&self, from: u64, until: u64, budget: usize) -> io::Result<Vec<Entry>> {
+    pub(super) fn entries(&self, from: u64, until: u64, budget: usize) -> io::Result<Vec<Entry>> {
         let state = self.shared.state.lock();
         let from = from.max(state.log.start_offset().0 as u64);
         let until = until.min(state.log.end_offset().0 as u64);

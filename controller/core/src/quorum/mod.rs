@@ -9,6 +9,7 @@ mod change;
 mod contact;
 pub(crate) mod file;
 mod founding;
+mod history;
 mod lease;
 mod links;
 mod log_store;
@@ -43,7 +44,7 @@ use kuorum_storage::Dir;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
 use openraft::ServerState;
-use openraft::error::{ClientWriteError, InstallSnapshotError, RaftError};
+use openraft::error::{ClientWriteError, Fatal, InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, ClientWriteResult, InstallSnapshotRequest,
     InstallSnapshotResponse, VoteRequest, VoteResponse,
@@ -54,11 +55,12 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 pub use change::ChangeError;
 pub use founding::Founding;
+pub use history::History;
 pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
 pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
-    PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
+    PATH_HISTORY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
     PreVoteResponse, controller_name,
 };
 pub use routes::Configured;
@@ -69,10 +71,11 @@ pub use write_times::advice_for_slow_writes;
 
 use campaign::Campaign;
 use change::Members;
+use history::Comparisons;
 use links::Links;
 use restart::Requirement;
 use reverted::CheckedNetwork;
-use types::{LogId, Metrics, Raft};
+use types::{Entry, LogId, Metrics, Raft};
 use write_times::WriteTimes;
 
 /// The message of a fatal error caused by a race in openraft 0.9. Its core stops with this error if
@@ -283,6 +286,7 @@ struct Inner {
     /// A semaphore with one permit, so that only one membership change runs at a time.
     change_turn: Semaphore,
     followers: CheckedNetwork,
+    comparisons: Mutex<Comparisons>,
     /// When this process founded the quorum, if it did.
     founded_at: OnceLock<Monotonic>,
     founds_alone: AtomicBool,
@@ -306,6 +310,7 @@ trait LogInfo: Send + Sync {
     fn damaged_files(&self) -> Vec<&'static str>;
     fn write_marker(&self, kind: file::Kind, text: &str) -> io::Result<()>;
     fn last_log_id(&self) -> Option<LogId>;
+    fn read(&self, from: u64, until: u64) -> io::Result<Vec<Entry>>;
     fn write_times(&self) -> WriteTimes;
     fn tick(&self, now: Monotonic, interval: Duration);
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>>;
@@ -330,6 +335,10 @@ impl<D: Dir> LogInfo for LogStore<D> {
 
     fn last_log_id(&self) -> Option<LogId> {
         Self::last_log_id(self)
+    }
+
+    fn read(&self, from: u64, until: u64) -> io::Result<Vec<Entry>> {
+        self.entries(from, until, usize::MAX)
     }
 
     fn write_times(&self) -> WriteTimes {
@@ -442,6 +451,7 @@ impl Quorum {
                 leader_heard: Mutex::new(None),
                 change_turn: Semaphore::new(1),
                 followers,
+                comparisons: Mutex::default(),
                 founded_at: OnceLock::new(),
                 founds_alone: AtomicBool::new(false),
                 is_superseded: AtomicBool::new(false),
@@ -657,6 +667,9 @@ impl Quorum {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<ControllerId>, RaftError<ControllerId>> {
+        if !self.may_follow(request.vote.leader_id.node_id).await {
+            return Err(Fatal::Stopped.into());
+        }
         self.heard_from_leader();
         let (lease, leader) = (&self.inner.campaign.lease, request.vote);
         let elections = lease.lock().elections();
@@ -690,7 +703,9 @@ impl Quorum {
                 false,
             ));
         }
-        if !self.inner.campaign.admits(request.last_log_id) {
+        if !self.inner.campaign.admits(request.last_log_id)
+            || self.differs_from(request.vote.leader_id.node_id)
+        {
             let vote = self.inner.raft.metrics().borrow().vote;
             return Ok(VoteResponse::new(vote, self.inner.log.last_log_id(), false));
         }
@@ -710,6 +725,9 @@ impl Quorum {
         request: InstallSnapshotRequest<TypeConfig>,
     ) -> Result<InstallSnapshotResponse<ControllerId>, RaftError<ControllerId, InstallSnapshotError>>
     {
+        if !self.may_follow(request.vote.leader_id.node_id).await {
+            return Err(Fatal::Stopped.into());
+        }
         self.heard_from_leader();
         self.inner.raft.install_snapshot(request).await
     }
@@ -737,7 +755,7 @@ impl Quorum {
             };
             match stopped {
                 None => {}
-                Some(openraft::error::Fatal::Stopped) => return,
+                Some(Fatal::Stopped) => return,
                 Some(fatal) => {
                     let fatal = fatal.to_string();
                     let what = format!("the quorum has failed on this controller: {fatal}");

@@ -68,6 +68,9 @@ impl Quorum {
                 let both = [peer.directory_id, self.identity().directory_id];
                 both.iter().all(|id| peer.members.contains(id))
             });
+            let comparisons = peers.clone().map(|it| self.compare_with(it.controller_id));
+            join_all(comparisons).await;
+            let peers = peers.filter(|peer| !self.differs_from(peer.controller_id));
             let longest = peers.clone().filter_map(|peer| peer.last_log_id).max();
             let mut ids = peers.map(|peer| Some(peer.controller_id));
             let is_conclusive = all_answered || ids.any(|id| id == self.leader());

@@ -1,7 +1,7 @@
 //! Stops a controller that has founded a second cluster in the place of a voter of the real one.
 //!
 //! Invariant: only a controller that founded a quorum alone, and has never had another member, is
-//! stopped. A recovered quorum was not founded that way, so its predecessor cannot stop it.
+//! stopped for that. A recovered quorum was not founded that way, so its predecessor cannot stop it.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,8 @@ pub(super) fn check<D: Dir>(dir: &D) -> io::Result<()> {
 }
 
 impl Quorum {
-    /// Whether this controller's quorum has turned out to be a second one.
+    /// Whether this controller's quorum has turned out to be a second one, or its log to have
+    /// another history.
     pub fn is_superseded(&self) -> bool {
         self.inner.is_superseded.load(Ordering::Relaxed)
     }
@@ -36,10 +37,7 @@ impl Quorum {
         let now = self.inner.clock.now().monotonic;
         let founded_at = self.inner.founded_at.get();
         let is_new = founded_at.is_some_and(|at| now.since(*at) < OTHER_CLUSTER_WINDOW);
-        if !self.is_lone_founder()
-            || (cluster_id != self.identity().cluster_id && !is_new)
-            || self.inner.is_superseded.swap(true, Ordering::Relaxed)
-        {
+        if !self.is_lone_founder() || (cluster_id != self.identity().cluster_id && !is_new) {
             return;
         }
         let why = format!(
@@ -47,6 +45,14 @@ impl Quorum {
              a voter: its volume is new, or a copy from before the cluster grew. Mount the original \
              volume, or see \"The first node has lost its disk\" in docs/quorum.md"
         );
+        self.stop_as_superseded(why).await;
+    }
+
+    /// Ends the process, and keeps it from starting on this directory again.
+    pub(super) async fn stop_as_superseded(&self, why: String) {
+        if self.inner.is_superseded.swap(true, Ordering::Relaxed) {
+            return;
+        }
         let quorum = self.clone();
         // A task of its own finishes even if the sender gives up on its request.
         let stopped = tokio::task::spawn_blocking(move || {

@@ -41,8 +41,8 @@ pub use self::nodes::NodeCheck;
 use crate::active::Active;
 use crate::feed;
 use crate::quorum::{
-    PATH_APPEND, PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
-    Quorum,
+    PATH_APPEND, PATH_HISTORY, PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT,
+    PATH_VOTE, Quorum,
 };
 
 /// Path prefix of admin requests forwarded by another controller.
@@ -99,6 +99,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
             headers::check_reachable,
         ))
         .route(PATH_LINK, post(raft::link))
+        .route(PATH_HISTORY, post(raft::history))
         .layer(DefaultBodyLimit::max(RAFT_BODY_BYTES))
         .layer(middleware::from_fn_with_state(
             rpc.clone(),

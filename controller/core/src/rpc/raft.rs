@@ -49,6 +49,10 @@ pub(super) async fn link(State(rpc): State<Rpc>, Payload(()): Payload<()>) -> Re
     Json(rpc.quorum.on_link_check()).into_response()
 }
 
+pub(super) async fn history(State(rpc): State<Rpc>, Payload(until): Payload<u64>) -> Response {
+    Json(rpc.quorum.history(until)).into_response()
+}
+
 pub(super) async fn identity(State(rpc): State<Rpc>) -> Response {
     let mut info = rpc.quorum.info();
     info.file = Some(rpc.active.file().clone());

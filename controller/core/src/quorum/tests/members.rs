@@ -24,9 +24,9 @@ use uuid::Uuid;
 use super::fresh;
 use crate::active::Active;
 use crate::quorum::{
-    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_IDENTITY, PATH_LEASE, PATH_LINK,
-    PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads, TypeConfig,
-    controller_name,
+    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_HISTORY, PATH_IDENTITY,
+    PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads,
+    TypeConfig, controller_name,
 };
 
 /// The latency of a request.
@@ -149,11 +149,13 @@ impl Transport for Wire {
                 )
             };
             let response = match member {
-                _ if is_old && [PATH_PRE_VOTE, PATH_LEASE, PATH_LINK].contains(&path) => {
+                _ if is_old
+                    && [PATH_PRE_VOTE, PATH_LEASE, PATH_LINK, PATH_HISTORY].contains(&path) =>
+                {
                     not_found()
                 }
                 Some(member)
-                    if ![PATH_LINK, PATH_IDENTITY].contains(&path)
+                    if ![PATH_LINK, PATH_HISTORY, PATH_IDENTITY].contains(&path)
                         && passes
                         && member.is_cut_off(&controller_name(from)) =>
                 {
@@ -227,6 +229,7 @@ async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
         }
         PATH_LEASE => serde_json::to_vec(&member.on_lease(serde_json::from_slice(body).unwrap())),
         PATH_LINK => serde_json::to_vec(&member.on_link_check()),
+        PATH_HISTORY => serde_json::to_vec(&member.history(serde_json::from_slice(body).unwrap())),
         PATH_IDENTITY => serde_json::to_vec(&member.info()),
         _ => return not_found(),
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_metadata::{MetadataRecord, RecordBatch};
-use kuorum_protocol::{Timestamp, TopicId};
+use kuorum_protocol::TopicId;
 use kuorum_storage::{Dir, SimDir, write_atomically};
 use uuid::Uuid;
 
@@ -46,7 +46,7 @@ async fn create(members: &Members, among: &[ControllerId], numbers: std::ops::Ra
     for number in numbers {
         let batch = RecordBatch {
             controller_epoch: quorum.image().controller_epoch(),
-            decided_at: Timestamp::NONE,
+            decided_at: members.clock.now().wall,
             records: vec![MetadataRecord::Topic {
                 name: format!("t{number}"),
                 topic_id: TopicId(Uuid::from_u128(number + 1)),
@@ -155,6 +155,45 @@ async fn an_older_copy_and_a_lagging_member_do_not_outvote_the_longest_log() {
         members.restart(complete).await;
         assert_agree(&members, &ALL, 3, &format!("seed {seed}")).await;
     }
+}
+
+/// Two members start on older copies and commit. The third has the newest copy, and starts last.
+#[tokio::test(start_paused = true)]
+async fn a_newer_copy_never_joins_its_history_to_the_majoritys() {
+    let mut stopped = 0;
+    for (seed, elections) in (0..12).zip([0, 1, 3].into_iter().cycle()) {
+        let mut members = Members::bootstrap(seed, &QuorumConfig::default(), &[]).await;
+        create(&members, &ALL, 0..2).await;
+        let older = [1, 2].map(|id| read(&members.disk(id)));
+        for _ in 0..elections {
+            members.restart(members.active(&ALL).await).await;
+        }
+        create(&members, &ALL, 100..103).await;
+        for id in ALL {
+            members.stop(id).await;
+        }
+        for (id, files) in [1, 2].into_iter().zip(&older) {
+            members.start_on(id, disk_with(files)).await.unwrap();
+        }
+        create(&members, &[1, 2], 2..8).await;
+        members.restart(3).await;
+        members.clock.sleep(6 * SECOND).await;
+        let running: &[_] = match members.quorum(3).is_superseded() {
+            true => &[1, 2],
+            false => &ALL,
+        };
+        if running != ALL {
+            stopped += 1;
+            members.stop(3).await;
+            let refused = members.start_on(3, members.disk(3)).await.unwrap_err();
+            assert!(
+                refused.to_string().contains("quorum replace 3"),
+                "{refused}"
+            );
+        }
+        assert_agree(&members, running, 8, &format!("seed {seed}")).await;
+    }
+    assert!((1..12).contains(&stopped), "{stopped} of 12 were stopped");
 }
 
 #[tokio::test(start_paused = true)]
