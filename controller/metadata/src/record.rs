@@ -51,8 +51,8 @@ pub struct RecordBatch {
     /// The epoch of the controller that wrote the batch. Batches from deposed controllers are
     /// skipped.
     pub controller_epoch: ControllerEpoch,
-    /// When the active controller created this batch, by its own clock, or `NONE` if unknown. For
-    /// display only: controller clocks may differ, so a later batch can have an earlier time.
+    /// When the active controller created this batch, by its own clock, or `NONE` if unknown.
+    /// Controller clocks may differ, so a later batch can have an earlier time.
     pub decided_at: Timestamp,
     /// The records, in the order in which they are applied.
     pub records: Vec<MetadataRecord>,

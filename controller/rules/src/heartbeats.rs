@@ -4,14 +4,14 @@
 //! after a full session of silence, so a failover fences no live broker. A newly active controller
 //! counts that session from when it last heard the broker as a standby, or else from its activation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kuorum_metadata::image::{BrokerImage, MetadataImage};
 use kuorum_metadata::rpc::HeartbeatRequest;
 use kuorum_metadata::rpc::presence::PresenceRequest;
 use kuorum_metadata::timings::{FALLBACK_SESSION, default_session};
-use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
+use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now, PartitionIndex, TopicId};
 
 use super::election::Eligibility;
 use super::impairments::Impairments;
@@ -41,6 +41,8 @@ pub struct Heartbeats {
     sessions_opened: u64,
     pub(super) impairments: Impairments,
     pub(super) restarted: Restarted,
+    /// See [`Self::set_checked`].
+    pub(super) checked: Option<BTreeSet<(TopicId, PartitionIndex, BrokerId)>>,
     /// The time of the most recent contact with any broker.
     latest: Monotonic,
 }

@@ -36,6 +36,7 @@ pub mod placement;
 pub mod producer_ids;
 pub mod reassignment;
 pub mod recovery;
+pub mod reductions;
 pub mod reports;
 pub mod restarted;
 pub mod restarts;

@@ -17,12 +17,12 @@ use kuorum_metadata::throttle::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, L
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 
-use super::election::{self, Elected, ElectionConfig, Eligibility, Policy};
+use super::election::{self, Elected, ElectionConfig, Policy};
 use super::heartbeats::Heartbeats;
 use super::impairments::Impairment;
 use super::placement::check_capacity;
 use super::topics::check_budget;
-use super::{Decision, topics};
+use super::{Decision, reductions, topics};
 
 /// Starts, replaces or cancels reassignments. Returns one result per requested partition.
 pub fn reassign(
@@ -146,9 +146,7 @@ fn drops_repair_source(
     let is_damaged = |id: &BrokerId| {
         soft.impairments().of(image, key, partition, *id) == Some(Impairment::Damaged)
     };
-    let is_source = |id: &BrokerId| {
-        !partition.unfilled.contains(id) && soft.eligibility(image, *id) != Eligibility::Out
-    };
+    let is_source = |id: &BrokerId| reductions::is_source(image, soft, partition, *id);
     let mut dropped = partition.replicas.iter().filter(|id| !target.contains(id));
     target.iter().all(is_damaged) && dropped.any(is_source)
 }
@@ -305,7 +303,10 @@ pub(super) fn complete(
         return false;
     }
     let (key, target) = ((topic.id, change.partition), after.target_replicas());
-    if !all_in_sync(&after, &target) || drops_repair_source(image, soft, key, &after, &target) {
+    if !all_in_sync(&after, &target)
+        || drops_repair_source(image, soft, key, &after, &target)
+        || reductions::awaits_check(image, soft, key, &after)
+    {
         return false;
     }
     let kept = narrowed(&after, target);

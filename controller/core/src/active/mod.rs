@@ -20,6 +20,7 @@ mod mirrors;
 mod periodic;
 mod pipeline;
 mod presence;
+mod reductions;
 mod remote_logs;
 mod restores;
 mod state;
@@ -239,6 +240,7 @@ impl Active {
         }
         let mut heartbeats = Heartbeats::new(self.inner.timings);
         heartbeats.activate(&image, self.now());
+        heartbeats.set_checked([].into());
         for (presence, at) in self.inner.presences.lock().values() {
             heartbeats.resume(presence, *at, self.now());
         }

@@ -80,7 +80,7 @@ pub struct CachedReport {
 }
 
 /// The result of a broker request.
-enum QueryResult<T> {
+pub(crate) enum QueryResult<T> {
     Found(T),
     /// The broker does not have the resource.
     NotFound,

@@ -8,7 +8,7 @@ use kuorum_metadata::rpc::scrub::{
     PATH_SCRUB, PATH_VERIFY, ReplicaDigests, ScrubReport, VerifyReplica,
 };
 
-use super::BrokerClient;
+use super::{BrokerClient, QueryResult};
 
 /// The broker stops reading after two seconds, but may first wait for other verifications.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -26,10 +26,29 @@ impl BrokerClient {
         cluster_id: &str,
         part: &VerifyReplica,
     ) -> Option<ReplicaDigests> {
+        match self.try_verify(broker, cluster_id, part).await {
+            QueryResult::Found(digests) => Some(digests),
+            QueryResult::NotFound | QueryResult::Failed => None,
+        }
+    }
+
+    /// Like [`Self::verify`], but tells a broker that lacks the route from one that fails.
+    pub(crate) async fn try_verify(
+        &self,
+        broker: &BrokerImage,
+        cluster_id: &str,
+        part: &VerifyReplica,
+    ) -> QueryResult<ReplicaDigests> {
         let request = self
             .client
             .post(broker, PATH_VERIFY)
             .header(HEADER_CLUSTER_ID, cluster_id);
-        self.fetch_within(request.json(part), VERIFY_TIMEOUT).await
+        match self.send(request.json(part), VERIFY_TIMEOUT).await {
+            QueryResult::Found(bytes) => {
+                serde_json::from_slice(&bytes).map_or(QueryResult::Failed, QueryResult::Found)
+            }
+            QueryResult::NotFound => QueryResult::NotFound,
+            QueryResult::Failed => QueryResult::Failed,
+        }
     }
 }

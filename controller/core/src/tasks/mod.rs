@@ -5,6 +5,7 @@ pub mod balancer;
 pub mod config_files;
 pub mod disk_space;
 pub mod probe;
+pub mod reductions;
 pub mod salvage_replay;
 pub mod ticker;
 pub mod tls_probes;

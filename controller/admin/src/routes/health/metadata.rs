@@ -257,7 +257,7 @@ impl LeaderlessState {
             Some((candidate, is_unfilled)) => {
                 let risk = match self.last_known.last() == Some(&candidate) {
                     _ if is_unfilled => {
-                        "it started with an empty log, and what it has not copied since is lost"
+                        "it started with an empty log, and what it has not copied since is lost, unless its directory was put back"
                     }
                     true => {
                         "it was the last to have everything; what it lost with its power or its disk stays lost"
