@@ -37,8 +37,10 @@ SCRIPT = Path(__file__).resolve().parents[2] / "deploy" / "cluster.sh"
 TIMEOUT = 120
 LOAD_PARTITIONS = 3
 # The kuorum.version of the clusters that each release creates.
-LEVELS = {"78cc046": 0, "ca4311f": 0, "1c4acd4": 3}
+LEVELS = {"78cc046": 0, "ca4311f": 0, "1c4acd4": 3, "3fc22a2": 4}
 NEWEST_LEVEL = 4
+# Releases at this level have a journal, and ask for a certificate on the HTTP port.
+JOURNAL_LEVEL = 4
 PROTOCOLS = ("classic", "consumer")
 # Frequent snapshots, so that each release has to read the other's.
 SETTINGS = (
@@ -354,20 +356,35 @@ def check_http_ports(cluster: Cluster, setup: str, is_upgraded: bool) -> None:
         expect("/internal/v1 needs a certificate", {it == 403 for it in statuses}, {is_upgraded})
 
 
+def older_level(cluster: Cluster) -> int:
+    """The kuorum.version of a cluster that may be too old to have the command."""
+    return cluster.level() if cluster.kuorum("features", "list").returncode == 0 else 0
+
+
+def expect_blocked(cluster: Cluster, node: str, why: str) -> None:
+    """If a level is left to raise, `node` must be named as what prevents that."""
+    if cluster.level() < NEWEST_LEVEL:
+        refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
+        expect(f"{why} blocks the upgrade: {refusal}", node in refusal, True)
+
+
 def rolling(cluster: Cluster, before: Path, setup: str, settings: str) -> None:
     cluster.up(before, f"{SETTINGS} {SETUPS[setup]} {settings}", is_secure=setup != "open")
+    level = older_level(cluster)
     with closing(Load(cluster)) as load:
         workload = Workload(cluster)
 
         def stage(name: str) -> None:
             load.catch_up()
             workload.stage(f"{setup}: {name}")
-            check_http_ports(cluster, setup, name in ("upgraded", "feature levels raised"))
+            is_upgraded = name in ("upgraded", "feature levels raised")
+            check_http_ports(cluster, setup, is_upgraded or level >= JOURNAL_LEVEL)
 
         upgrade_and_roll_back(cluster, before, stage)
         upgrade_and_finalize(cluster, before, stage)
-        refuse_a_live_journal(cluster, before)
-        workload.stage(f"{setup}: the older release refuses a live journal")
+        if level < JOURNAL_LEVEL:
+            refuse_a_live_journal(cluster, before)
+            workload.stage(f"{setup}: the older release refuses a live journal")
         load.check()
 
 
@@ -379,16 +396,15 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     expect("kuorum.version is that of a release", level in LEVELS.values(), True)
     cluster.roll(after, "broker", "1")
     stage("mixed releases")
-    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
-    expect(f"an older broker blocks the upgrade: {refusal}", "broker 2" in refusal, True)
+    expect_blocked(cluster, "broker 2", "an older broker")
     cluster.roll(after, "broker", "23")
     # This decision is cut into parts from level 3 on, which release 0.2.0 cannot read.
     cluster.ask("topics", "create", "up-wide-before", "--partitions", "200")
     stage("upgraded")
     expect("kuorum.version after the upgrade", cluster.level(), level)
-    # Below level 4 there is no journal, so even a killed broker can roll back.
+    # Even a killed broker can roll back: it has a journal only if the older release can replay it.
     cluster.script(after, "kill", "broker", "1")
-    expect("a journal before level 4", (cluster.data("1") / "journal").exists(), False)
+    expect("a journal", (cluster.data("1") / "journal").exists(), level >= JOURNAL_LEVEL)
     cluster.roll(before, "broker", "1")
     stage("one broker rolled back")
     cluster.roll(before, "broker", "23")
@@ -405,11 +421,9 @@ def upgrade_and_finalize(cluster: Cluster, before: Path, stage: Callable[[str], 
     restart = f"{script} stop broker $NODE_ID && {script} start broker $NODE_ID"
     cluster.ask("cluster", "roll", "--role", "broker", "--exec", restart)
     cluster.script(after, "stop", "controller", "3")
-    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
-    expect(f"a stopped controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
+    expect_blocked(cluster, "controller 3", "a stopped controller")
     cluster.roll(before, "controller", "3")
-    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
-    expect(f"an older controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
+    expect_blocked(cluster, "controller 3", "an older controller")
     cluster.roll(after, "controller", "3")
     cluster.ask("features", "upgrade", "--yes")
     expect("kuorum.version after raising it", cluster.level(), NEWEST_LEVEL)
