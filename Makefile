@@ -213,6 +213,11 @@ faults-mutations: shells-build ## cases with one fix removed at a time: each tim
 	$(WITHOUT) ImpairedKeepsLeading link/internal-port/leader
 	$(WITHOUT) StalledLeaderShrinks link/large-packets/leader
 	$(WITHOUT) BadBlockFailsDirectory file/closed.log/unreadable/running/leader
+	$(WITHOUT) MetadataUnconfirmed stale/retention/leader
+	$(WITHOUT) FollowerSkipsPurges 'stale/tombstones/*'
+	$(WITHOUT) EpochsProveHistory 'stale/snapshots/*'
+	$(WITHOUT) TermsProveHistory 'stale/snapshots/*'
+	$(WITHOUT) LastReplicaUnchecked 'disk/last-replica/*'
 	$(WITHOUT) LookupsInDeadlines lookups/5s/active
 	$(CARGO_TEST) --lib -- --ignored $(STORAGE_MUTATIONS)
 
@@ -256,7 +261,7 @@ power-cut: $$(PROGRAMS) ## power cuts under one replica on ext4 and XFS images, 
 	$(BIN_DIR)/harness power-cut $(ARGS)
 
 .PHONY: chaos-upgrade
-PREVIOUS := 1c4acd4
+PREVIOUS := 3fc22a2
 chaos-upgrade: $$(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize, open and secured; it is built from git history unless BEFORE=directory of its programs
 	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka

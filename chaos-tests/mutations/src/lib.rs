@@ -92,6 +92,16 @@ pub enum Mutation {
     StuckFollowerJoins,
     /// An unreadable block takes its log directory offline.
     BadBlockFailsDirectory,
+    /// A follower fetches across tombstones and markers that its leader has removed.
+    FollowerSkipsPurges,
+    /// A restarted follower takes equal leader epochs as proof of equal records.
+    EpochsProveHistory,
+    /// A restarted controller takes equal log ids as proof of equal entries.
+    TermsProveHistory,
+    /// A broker deletes and compacts without confirming that its metadata is current.
+    MetadataUnconfirmed,
+    /// A reassignment leaves one replica without reading it first.
+    LastReplicaUnchecked,
     /// Brokers keep no reserve on their disks, and write until a write fails.
     DisksFillUp,
     /// A leader that is shutting down keeps members that are out, and nobody may join it to take
@@ -407,6 +417,11 @@ impl Mutation {
         Self::StalledLeaderShrinks,
         Self::StuckFollowerJoins,
         Self::BadBlockFailsDirectory,
+        Self::FollowerSkipsPurges,
+        Self::EpochsProveHistory,
+        Self::TermsProveHistory,
+        Self::MetadataUnconfirmed,
+        Self::LastReplicaUnchecked,
         Self::DisksFillUp,
         Self::LeavingLeaderKeepsTheDead,
         Self::LetGoWhileCountedOn,

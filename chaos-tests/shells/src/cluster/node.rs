@@ -163,6 +163,16 @@ impl Node {
         Ok(())
     }
 
+    /// Gives a stopped broker a second, empty log directory.
+    pub(crate) fn add_directory(&mut self) -> Result<()> {
+        let Machine::Broker(id) = self.machine else {
+            anyhow::bail!("a controller has one directory");
+        };
+        self.properties.insert("log.dirs", "/data,/more".to_owned());
+        let (dir, directory_id) = (self.disk.subdirectory("more"), DirectoryId(Uuid::new_v4()));
+        Ok(LogDirs::format(&dir, CLUSTER_ID, id, directory_id)?)
+    }
+
     /// Makes the process exit with an error after the current step.
     pub(crate) fn fail(&mut self, failure: Ended) {
         tracing::info!("{} exits: {}", self.machine, failure.what);

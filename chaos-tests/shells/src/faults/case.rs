@@ -102,6 +102,18 @@ pub(super) enum Fault {
     LargePacketsDropped,
     /// The broker is cut off while a topic's retention is lifted and another's compaction ends.
     StaleSettings,
+    /// The broker starts on a snapshot that is older than the tombstones of the other replicas.
+    OlderThanPurge,
+    /// All machines start on snapshots. This broker's and a controller's are newer, and start last.
+    Snapshots,
+    /// The directories of two partitions are removed.
+    PartitionsDeleted {
+        while_running: bool,
+    },
+    /// The directory also has the files of an older copy that were deleted since.
+    LingeringFiles,
+    /// A bit flips in a replica, and a reassignment drops the two others.
+    LastReplicaDamaged,
     Setting {
         setting: Setting,
         is_missing: bool,
@@ -115,9 +127,79 @@ pub struct Case {
     pub name: String,
     pub(super) role: Role,
     pub(super) fault: Fault,
+    pub(super) variant: Variant,
 }
 
+/// The circumstances of a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Variant {
+    Plain,
+    /// The operator goes on working during the fault.
+    Busy,
+    /// Like `Busy`, and the active controller shares the broker's machine and so its fault.
+    Combined,
+    /// Like `Busy`, and the brokers have a second log directory.
+    TwoDirectories,
+}
+
+/// The variants other than `Plain`, each with its prefix and one case of each kind of fault and role.
+const VARIANTS: [(Variant, &str, &[&str]); 3] = [
+    (
+        Variant::Busy,
+        "busy",
+        &[
+            "file/closed.log/flipped/running/*",
+            "file/closed.log/unreadable/running/*",
+            "file/newest.log/flipped/running/active",
+            "file/journal/cut/power-cut/*",
+            "disk/empty/stopped/*",
+            "disk/older/stopped/*",
+            "disk/full/*",
+            "disk/failed-sync/*",
+            "disk/slow/150ms/*",
+            "disk/partitions-deleted/running/*",
+            "link/all/*",
+            "link/internal-port/*",
+            "link/quorum-port/*",
+            "link/to-and-from-follower/leader",
+            "link/to-and-from-active/leader",
+            "link/large-packets/*",
+            "lookups/300ms/*",
+            "clock/ahead/*",
+        ],
+    ),
+    (
+        Variant::Combined,
+        "busy/combined",
+        &[
+            "link/all/leader",
+            "link/all/follower",
+            "disk/older/stopped/leader",
+            "disk/older/power-cut/leader",
+            "clock/ahead/leader",
+        ],
+    ),
+    (
+        Variant::TwoDirectories,
+        "busy/two-directories",
+        &[
+            "file/closed.log/unreadable/running/leader",
+            "disk/failed-sync/leader",
+            "disk/failed-sync/follower",
+            "disk/unsynced/power-cut/leader",
+            "disk/partitions-deleted/stopped/leader",
+        ],
+    ),
+];
+
 impl Case {
+    /// Whether the name, without the prefix of its variant, matches `pattern`.
+    pub(super) fn is_kind(&self, pattern: &str) -> bool {
+        let variant = VARIANTS.iter().find(|it| it.0 == self.variant);
+        let prefix = variant.map_or(0, |(_, prefix, _)| prefix.len() + 1);
+        matches(pattern, &self.name[prefix..])
+    }
+
     /// Whether the whole name matches `pattern`, in which `*` stands for any text.
     pub fn matches(&self, pattern: &str) -> bool {
         matches(pattern, &self.name)
@@ -132,7 +214,7 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
             faults.extend([files(role, found), disks(), network(role), settings(role)].concat());
             if role.is_broker() {
                 faults.extend(journal());
-                faults.push(("stale/retention".to_owned(), Fault::StaleSettings));
+                faults.extend(partitions());
             }
             if role == Role::Leader {
                 faults.push(("link/large-packets".to_owned(), Fault::LargePacketsDropped));
@@ -145,12 +227,25 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
             name: format!("{name}/{}", role.name()),
             role,
             fault,
+            variant: Variant::Plain,
         }));
     }
+    let variants = VARIANTS.iter().flat_map(|(variant, prefix, patterns)| {
+        let chosen = cases
+            .iter()
+            .filter(|case| patterns.iter().any(|it| case.matches(it)));
+        chosen.map(move |case| Case {
+            name: format!("{prefix}/{}", case.name),
+            variant: *variant,
+            ..case.clone()
+        })
+    });
+    cases.extend(Vec::from_iter(variants));
     cases.extend(cases::all().into_iter().map(|(name, fault)| Case {
         name: format!("archive/{name}"),
         role: Role::Leader,
         fault: Fault::Archive(fault),
+        variant: Variant::Plain,
     }));
     cases.sort_by(|a, b| a.name.cmp(&b.name));
     cases
@@ -183,6 +278,21 @@ fn journal() -> Vec<(String, Fault)> {
         faults.push((name, Fault::Journal(damage)));
     }
     faults
+}
+
+/// The faults of a broker's partitions as a whole.
+fn partitions() -> Vec<(String, Fault)> {
+    let deleted = |while_running| Fault::PartitionsDeleted { while_running };
+    let faults = [
+        ("stale/retention", Fault::StaleSettings),
+        ("stale/tombstones", Fault::OlderThanPurge),
+        ("stale/snapshots", Fault::Snapshots),
+        ("disk/partitions-deleted/running", deleted(true)),
+        ("disk/partitions-deleted/stopped", deleted(false)),
+        ("disk/lingering-files", Fault::LingeringFiles),
+        ("disk/last-replica", Fault::LastReplicaDamaged),
+    ];
+    faults.map(|(name, fault)| (name.to_owned(), fault)).into()
 }
 
 fn disks() -> Vec<(String, Fault)> {

@@ -64,7 +64,7 @@ pub(super) fn is_harmless(case: &Case) -> bool {
 }
 
 fn covers(patterns: &[&str], case: &Case) -> bool {
-    patterns.iter().any(|pattern| case.matches(pattern))
+    patterns.iter().any(|pattern| case.is_kind(pattern))
 }
 
 #[cfg(test)]

@@ -48,6 +48,13 @@ impl Files {
             .try_for_each(|(path, bytes)| write(dir, path, bytes))
     }
 
+    /// Returns the files that `newer` no longer has.
+    pub(super) fn missing_from(&self, newer: &Self) -> Self {
+        let mut missing = self.0.clone();
+        missing.retain(|path, _| !newer.0.contains_key(path));
+        Self(missing)
+    }
+
     /// Returns the paths of each kind of file.
     pub(super) fn kinds(&self) -> BTreeMap<String, Vec<&str>> {
         let mut series: BTreeMap<_, Vec<&str>> = BTreeMap::new();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use kuorum_checks::faults::Damage;
 use kuorum_checks::history::Outcome;
 use serde_json::json;
@@ -63,7 +63,9 @@ impl Lab {
         ] {
             lab.operator.create_topic(topic, &configs).await?;
         }
-        lab.workload.delete_a_key().await?;
+        let key = lab.workload.write_a_key().await?;
+        lab.workload.delete_key(&key).await?;
+        lab.workload.expect_compacted(&key);
         // This group never runs again, so no later commit can conceal the loss of its offset.
         lab.workload.start("idle-group");
         lab.workload.progress(10).await?;
@@ -116,6 +118,27 @@ impl Lab {
 
     pub(super) fn files(&self, machine: Machine) -> Result<Files> {
         Ok(Files::read(&self.cluster.data(machine))?)
+    }
+
+    /// Gives a stopped node a new disk that holds `files`.
+    pub(super) fn restore(&self, machine: Machine, files: &Files) -> Result<()> {
+        let seed = self.cluster.random.random();
+        self.cluster.node(machine).replace_disk(seed);
+        Ok(files.write(&self.cluster.data(machine))?)
+    }
+
+    /// Follows the runbook for a lost disk.
+    pub(super) async fn replace_disk(&self, machine: Machine) -> Result<()> {
+        self.cluster.stop(machine).await?;
+        self.restore(machine, &Files::default())?;
+        self.cluster.node(machine).format()?;
+        self.cluster.start(&[machine]);
+        if let Machine::Controller(id) = machine {
+            let path = format!("/quorum/voters/{id}/replace");
+            let replaced = self.operator.post(&path, &json!({})).await;
+            replaced.context("recovers")?;
+        }
+        Ok(())
     }
 
     pub(super) fn machine(&self, role: Role) -> Result<Machine> {

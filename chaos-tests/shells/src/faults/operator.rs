@@ -49,7 +49,10 @@ impl Operator {
         }
         let exchange = async {
             let (head, body) = request.send().await?.into_parts();
-            let body: Value = serde_json::from_slice(&read_body(body, usize::MAX).await?)?;
+            let body: Value = match &read_body(body, usize::MAX).await?[..] {
+                [] => Value::Null,
+                bytes => serde_json::from_slice(bytes)?,
+            };
             ensure!(head.status.is_success(), "{path}: {body}");
             Ok(body)
         };
@@ -89,6 +92,13 @@ impl Operator {
         })
         .await
         .context("writes-continue: no topic can be created")
+    }
+
+    /// Starts to move a topic's only partition to `replicas`.
+    pub(super) async fn reassign(&self, topic: &str, replicas: &[i32]) -> Result<()> {
+        let partitions = [json!({ "topic": topic, "partition": 0, "replicas": replicas })];
+        let body = json!({ "partitions": partitions, "allow_replication_factor_change": true });
+        self.post("/reassignments", &body).await.map(drop)
     }
 
     async fn health(&self) -> Result<Health> {

@@ -5,12 +5,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kuorum_client::ProducerRecord;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::case::Role;
 use super::lab::Lab;
+use super::operator::SETTLE;
 use super::setup::MACHINES;
-use crate::cluster::{CLIENT_HOST, Machine};
+use crate::cluster::{CLIENT_HOST, Machine, eventually};
 use crate::firewall::Rule;
 
 const EXPIRING: &str = "expiring";
@@ -18,24 +19,65 @@ const COMPACTED: &str = "compacted";
 /// When the old settings would remove records.
 const DUE_AFTER: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(lab: &Lab, victim: Machine) -> Result<()> {
-    let (operator, due) = (&lab.operator, DUE_AFTER.as_millis().to_string());
-    let leader = lab.machine(Role::Leader)?;
-    let compaction = json!({
-        "cleanup.policy": "compact", "min.compaction.lag.ms": due, "max.compaction.lag.ms": due,
-    });
-    operator.create_topic(COMPACTED, &compaction).await?;
-    operator
-        .create_topic(EXPIRING, &json!({ "retention.ms": due }))
-        .await?;
-    operator.make_leader(leader).await?;
-    let producer = lab.workload.producer()?;
-    for topic in [EXPIRING, COMPACTED].repeat(5) {
-        let record = ProducerRecord::new(topic, "a value").with_key("the same key");
-        producer.send(record).await?.await?;
-    }
-    let written = stored_bytes(lab)?;
+/// Two topics whose records the old settings remove.
+pub(super) struct Endangered {
+    due_at: Instant,
+    written: Vec<u64>,
+}
 
+impl Endangered {
+    pub(super) async fn create(lab: &Lab, due_after: Duration) -> Result<Self> {
+        let (operator, due) = (&lab.operator, due_after.as_millis().to_string());
+        let compaction = json!({
+            "cleanup.policy": "compact", "min.compaction.lag.ms": due, "max.compaction.lag.ms": due,
+        });
+        operator.create_topic(COMPACTED, &compaction).await?;
+        operator
+            .create_topic(EXPIRING, &json!({ "retention.ms": due }))
+            .await?;
+        operator.make_leader(lab.machine(Role::Leader)?).await?;
+        let (producer, due_at) = (lab.workload.producer()?, Instant::now() + due_after);
+        for topic in [EXPIRING, COMPACTED].repeat(5) {
+            let record = ProducerRecord::new(topic, "a value").with_key("the same key");
+            producer.send(record).await?.await?;
+        }
+        let written = stored_bytes(lab)?;
+        Ok(Self { due_at, written })
+    }
+
+    /// Changes the settings so that they keep every record.
+    pub(super) async fn save(&self, lab: &Lab) -> Result<()> {
+        let keep_all = json!({ "cleanup.policy": "delete", "retention.ms": "-1" });
+        for topic in [EXPIRING, COMPACTED] {
+            eventually(SETTLE, async || {
+                lab.operator.set_configs(topic, &keep_all).await
+            })
+            .await?;
+        }
+        ensure!(
+            Instant::now() < self.due_at,
+            "not-applied: the settings changed too late"
+        );
+        Ok(())
+    }
+
+    /// Waits until the old settings have had several chances to remove the records.
+    pub(super) async fn outlast(&self) {
+        sleep_until(self.due_at + DUE_AFTER).await;
+    }
+
+    pub(super) fn check(&self, lab: &Lab) -> Result<()> {
+        let (written, left) = (&self.written, &stored_bytes(lab)?);
+        ensure!(
+            left == written,
+            "acked-is-read: the replicas had {written:?} bytes, and have {left:?}"
+        );
+        Ok(())
+    }
+}
+
+pub(super) async fn run(lab: &Lab, victim: Machine) -> Result<()> {
+    let (operator, topics) = (&lab.operator, Endangered::create(lab, DUE_AFTER).await?);
     let others = MACHINES.into_iter().filter(|machine| *machine != victim);
     let hosts = others.map(Machine::host).chain([CLIENT_HOST.to_owned()]);
     let links = hosts.flat_map(|host| [(host.clone(), victim.host()), (victim.host(), host)]);
@@ -45,21 +87,13 @@ pub(super) async fn run(lab: &Lab, victim: Machine) -> Result<()> {
         port: None,
     });
     lab.cluster.firewall.set(rules.collect());
-    let keep_all = json!({ "cleanup.policy": "delete", "retention.ms": "-1" });
-    for topic in [EXPIRING, COMPACTED] {
-        operator.set_configs(topic, &keep_all).await?;
-    }
-    sleep(2 * DUE_AFTER).await;
+    topics.save(lab).await?;
+    topics.outlast().await;
     lab.cluster.firewall.set(Vec::new());
     operator.wait_until_in_sync().await?;
     operator.make_leader(victim).await?;
     lab.workload.progress(2).await?;
-
-    let left = stored_bytes(lab)?;
-    ensure!(
-        left == written,
-        "acked-is-read: the replicas had {written:?} bytes, and have {left:?}"
-    );
+    topics.check(lab)?;
     lab.workload.read_back().await
 }
 

@@ -17,18 +17,19 @@ use serde_json::json;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::archive;
-use super::case::{Case, Fault, FileFault, Link, Role};
+use super::case::{Case, Fault, FileFault, Link, Role, Variant};
 use super::exceptions::{self, Remedy};
 use super::files::{Edit, Files};
 use super::lab::{Baseline, Lab, PAYMENTS_START};
+use super::meanwhile::Meanwhile;
 use super::operator::SETTLE;
 use super::settings::{Setting, Values, in_force};
 use super::setup::MACHINES;
-use super::stale_settings;
-use super::workload::{MAX_PAUSE, PAYMENTS};
+use super::workload::{BALANCES, MAX_PAUSE, PAYMENTS, TRANSFERS};
+use super::{snapshots, stale_settings};
 use crate::cluster::{
-    CLIENT_HOST, CONTROLLER_SLOW_AFTER, CONTROLLERS, Cluster, Exit, HTTP_PORT, INTERNAL_PORT,
-    Machine, SyncTime, eventually,
+    BROKERS, CLIENT_HOST, CONTROLLER_SLOW_AFTER, CONTROLLERS, Cluster, Exit, HTTP_PORT,
+    INTERNAL_PORT, Machine, SyncTime, eventually,
 };
 use crate::firewall::{MAX_RESPONSE_BYTES, Rule};
 use crate::replicas;
@@ -83,8 +84,11 @@ struct Story<'a> {
     cluster: &'a Cluster,
     case: &'a Case,
     victim: Machine,
-    /// The victim's directory in the baseline.
-    older: &'a Files,
+    /// The victim, and the controller that shares its machine in a combined case.
+    victims: Vec<Machine>,
+    baseline: &'a Baseline,
+    /// The operator's work, until it is done.
+    meanwhile: Option<&'a Meanwhile>,
     began: Instant,
     report: Report,
 }
@@ -104,18 +108,33 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
                 .insert(setting.key.name, setting.agreed.to_owned());
         }
     }
+    if case.variant == Variant::TwoDirectories {
+        for broker in BROKERS {
+            cluster.node(Machine::Broker(broker)).add_directory()?;
+        }
+    }
     let lab = Lab::resume(cluster, baseline)
         .await
         .context("before the fault")?;
-    let victim = lab.machine(case.role)?;
     let (_, before) = lab.cluster.active()?;
+    let meanwhile = match case.variant {
+        Variant::Plain => None,
+        _ => Some(Meanwhile::prepare(&lab).await.context("before the fault")?),
+    };
+    let victim = lab.machine(case.role)?;
+    let mut victims = vec![victim];
+    if case.variant == Variant::Combined {
+        victims.push(lab.machine(Role::Active)?);
+    }
     tracing::info!("the fault begins on {victim}");
     let mut story = Story {
         lab: &lab,
         cluster: &lab.cluster,
         case,
         victim,
-        older: &baseline.disks[&victim],
+        victims,
+        baseline,
+        meanwhile: meanwhile.as_ref(),
         began: Instant::now(),
         report: Report::default(),
     };
@@ -136,11 +155,23 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
         Fault::Link(link) => story.dropped_link(link).await,
         Fault::LargePacketsDropped => story.dropped_large_packets().await,
         Fault::StaleSettings => stale_settings::run(&lab, victim).await,
+        Fault::OlderThanPurge => snapshots::older_than_purge(&lab, victim).await,
+        Fault::Snapshots => snapshots::of_different_moments(&lab, victim).await,
+        Fault::PartitionsDeleted { while_running } => story.partitions_deleted(while_running).await,
+        Fault::LingeringFiles => story.lingering_files().await,
+        Fault::LastReplicaDamaged => story.last_replica_damaged().await,
         Fault::Setting {
             setting,
             is_missing,
         } => story.wrong_setting(setting, is_missing).await,
     }?;
+    if let Some(meanwhile) = &meanwhile {
+        ensure!(
+            story.meanwhile.is_none(),
+            "not-applied: the operator did nothing"
+        );
+        meanwhile.check(&lab).await?;
+    }
     let (_, after) = lab.cluster.active()?;
     for topic in before.topics() {
         ensure!(
@@ -216,7 +247,7 @@ impl Story<'_> {
 
     /// Lets the node work until it has a file that the damage would change.
     async fn plan_damage(&self, fault: &FileFault) -> Result<Vec<Edit>> {
-        let mut earlier = vec![self.older.clone()];
+        let mut earlier = vec![self.baseline.disks[&self.victim].clone()];
         for _ in 0..20 {
             if !fault.while_running {
                 earlier.push(self.lab.files(self.victim)?);
@@ -268,31 +299,90 @@ impl Story<'_> {
     }
 
     async fn wrong_directory(&mut self, is_empty: bool, after_power_cut: bool) -> Result<()> {
-        match after_power_cut {
-            true => self.cut_all_power().await,
-            false => self.cluster.stop(self.victim).await?,
+        if after_power_cut {
+            self.cut_all_power().await;
         }
-        let before = self.lab.files(self.victim)?;
-        self.cluster
-            .node(self.victim)
-            .replace_disk(self.cluster.random.random());
-        match is_empty {
-            true => self.cluster.node(self.victim).format()?,
-            false => self.older.write(&self.cluster.data(self.victim))?,
+        for &victim in &self.victims {
+            self.cluster.stop(victim).await?;
+            let before = self.lab.files(victim)?;
+            if is_empty {
+                self.lab.restore(victim, &Files::default())?;
+                self.cluster.node(victim).format()?;
+            } else {
+                self.lab.restore(victim, &self.baseline.disks[&victim])?;
+            }
+            ensure!(
+                self.lab.files(victim)? != before,
+                "not-applied: the directory is unchanged"
+            );
         }
-        ensure!(
-            self.lab.files(self.victim)? != before,
-            "not-applied: the directory is unchanged"
-        );
         match after_power_cut {
             true => self.start_victim_first().await,
-            false => self.cluster.start(&[self.victim]),
+            false => self.cluster.start(&self.victims),
         }
         self.check_service().await?;
-        if !is_empty && !after_power_cut && self.case.role == Role::Standby {
+        let is_plain = self.case.variant == Variant::Plain;
+        if !is_empty && !after_power_cut && self.case.role == Role::Standby && is_plain {
             // Only a controller that stayed active knows what this one had acknowledged.
             self.report.named = self.wait_until_named(&[self.victim]).await?;
         }
+        self.lead_again().await
+    }
+
+    async fn partitions_deleted(&mut self, while_running: bool) -> Result<()> {
+        if !while_running {
+            self.cluster.stop(self.victim).await?;
+        }
+        let disk = self.cluster.data(self.victim);
+        for topic in [PAYMENTS, BALANCES] {
+            disk.remove_all(&format!("{topic}-0"))?;
+        }
+        disk.sync()?;
+        self.cluster.start(&[self.victim]);
+        self.check_service().await?;
+        self.lead_again().await?;
+        // Open descriptors hide the loss of the files until the process ends.
+        self.cluster.cut_power(&[self.victim]).await;
+        self.cluster.start(&[self.victim]);
+        self.lead_again().await
+    }
+
+    async fn lingering_files(&mut self) -> Result<()> {
+        let older = self.lab.files(self.victim)?;
+        self.lab.workload.progress(10).await?;
+        sleep(2 * CLEANUP).await;
+        self.cluster.stop(self.victim).await?;
+        let lingering = older.missing_from(&self.lab.files(self.victim)?);
+        ensure!(
+            lingering.kinds().keys().any(|kind| kind.ends_with(".log")),
+            "not-applied: no segment was deleted"
+        );
+        lingering.write(&self.cluster.data(self.victim))?;
+        self.cluster.start(&[self.victim]);
+        self.check_service().await?;
+        self.lead_again().await
+    }
+
+    async fn last_replica_damaged(&mut self) -> Result<()> {
+        let (Machine::Broker(id), operator) = (self.victim, &self.lab.operator) else {
+            bail!("only a broker has replicas");
+        };
+        let files = self.lab.files(self.victim)?;
+        let mut paths = files.kinds().remove("closed.log").unwrap_or_default();
+        paths.retain(|path| path.starts_with(TRANSFERS));
+        let edits = files.plan(&paths, Damage::Flipped, &[], &self.cluster.random);
+        let edit = edits.first().context("not-applied: no segment is closed")?;
+        edit.apply(&self.cluster.data(self.victim))?;
+        operator.reassign(TRANSFERS, &[id]).await?;
+        eventually(SETTLE, async || {
+            let (_, image) = self.cluster.active()?;
+            let is_moving = image.partitions().any(|(_, _, it)| it.is_reassigning());
+            ensure!(!is_moving, "recovers: the reassignment does not complete");
+            Ok(())
+        })
+        .await?;
+        self.check_service().await?;
+        operator.reassign(TRANSFERS, &BROKERS).await?;
         self.lead_again().await
     }
 
@@ -375,7 +465,9 @@ impl Story<'_> {
     }
 
     async fn wrong_clock(&mut self, days: i64) -> Result<()> {
-        self.cluster.node(self.victim).step_clock(days * 86_400_000);
+        for &victim in &self.victims {
+            self.cluster.node(victim).step_clock(days * 86_400_000);
+        }
         self.endure(&[self.victim]).await?;
         self.restart().await?;
         self.lead_again().await?;
@@ -393,7 +485,7 @@ impl Story<'_> {
         let both = |peer: String| [rule(&victim, &peer, None), rule(&peer, &victim, None)];
         let others = MACHINES
             .into_iter()
-            .filter(|it| *it != self.victim)
+            .filter(|it| !self.victims.contains(it))
             .map(Machine::host);
         // Nobody can tell which end of a single link is at fault, so health may name either.
         let peer = match link {
@@ -408,7 +500,10 @@ impl Story<'_> {
                 .collect(),
             Link::All => others
                 .chain([CLIENT_HOST.to_owned()])
-                .flat_map(both)
+                .flat_map(|peer| {
+                    let hosts = self.victims.iter().map(|it| it.host());
+                    hosts.flat_map(move |host| [rule(&host, &peer, None), rule(&peer, &host, None)])
+                })
                 .collect(),
         };
         let network = self.cluster.network(&rules[0].from);
@@ -528,6 +623,9 @@ impl Story<'_> {
         let Lab {
             operator, workload, ..
         } = self.lab;
+        if let Some(meanwhile) = self.meanwhile.take() {
+            Box::pin(meanwhile.work(self.lab, &self.victims)).await?;
+        }
         workload.read_back().await?;
         operator
             .create_topic("during-the-fault", &json!({}))
@@ -585,32 +683,13 @@ impl Story<'_> {
             workload.progress(2).await?;
             match remedy {
                 Remedy::Restart => self.restart().await?,
-                Remedy::ReplaceDisk => self.replace_disk().await?,
+                Remedy::ReplaceDisk => self.lab.replace_disk(self.victim).await?,
             }
         }
         operator.wait_until_healthy(SETTLE).await?;
         operator.make_leader(self.victim).await?;
         workload.progress(2).await?;
         workload.read_back().await
-    }
-
-    /// Follows the runbook for a lost disk.
-    async fn replace_disk(&self) -> Result<()> {
-        self.cluster.stop(self.victim).await?;
-        self.cluster
-            .node(self.victim)
-            .replace_disk(self.cluster.random.random());
-        self.cluster.node(self.victim).format()?;
-        self.cluster.start(&[self.victim]);
-        if let Machine::Controller(id) = self.victim {
-            let path = format!("/quorum/voters/{id}/replace");
-            self.lab
-                .operator
-                .post(&path, &json!({}))
-                .await
-                .context("recovers")?;
-        }
-        Ok(())
     }
 
     /// Checks that all nodes have the same metadata and records, and that the fault did not spread.

@@ -39,6 +39,12 @@ const CLIENT_SETTINGS: [(&str, &str); 2] = [
     ("socket.connection.setup.timeout.ms", "1000"),
 ];
 
+/// A key of [`BALANCES`] that was written once.
+pub(super) struct Key {
+    id: usize,
+    record: ProducerRecord,
+}
+
 pub(super) struct Workload {
     pub(super) records: RefCell<Records>,
     /// The longest time that a write to [`PAYMENTS`] took.
@@ -176,21 +182,26 @@ impl Workload {
         )?)
     }
 
-    /// Writes a key and its tombstone. Once they are compacted, the key must never return.
-    pub(super) async fn delete_a_key(&self) -> Result<()> {
-        let producer = self.producer()?;
+    /// Writes a new key to the compacted topic.
+    pub(super) async fn write_a_key(&self) -> Result<Key> {
         let (id, record) = self.record(BALANCES, None);
+        let offset = self.producer()?.send(record.clone()).await?.await?.offset;
+        self.resolve(id, offset, Outcome::Unknown);
+        Ok(Key { id, record })
+    }
+
+    /// Writes the key's tombstone, and returns its offset.
+    pub(super) async fn delete_key(&self, key: &Key) -> Result<i64> {
         let tombstone = ProducerRecord {
             value: None,
-            ..record.clone()
+            ..key.record.clone()
         };
-        self.resolve(
-            id,
-            producer.send(record).await?.await?.offset,
-            Outcome::Failed,
-        );
-        producer.send(tombstone).await?.await?;
-        Ok(())
+        Ok(self.producer()?.send(tombstone).await?.await?.offset)
+    }
+
+    /// Notes that a deleted key is compacted by the time of the next read, and must never return.
+    pub(super) fn expect_compacted(&self, key: &Key) {
+        self.records.borrow_mut().writes[key.id].outcome = Outcome::Failed;
     }
 
     async fn produce(self: Rc<Self>) -> Result<()> {

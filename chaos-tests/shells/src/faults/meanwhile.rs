@@ -1,0 +1,93 @@
+//! What the operator does during the fault of a `busy` case.
+//!
+//! The workload's transactions go on, and it aborts every third.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::http::Method;
+use serde_json::json;
+
+use super::lab::Lab;
+use super::operator::SETTLE;
+use super::setup::MACHINES;
+use super::stale_settings::Endangered;
+use super::workload::TRANSFERS;
+use crate::cluster::{BROKERS, Machine, eventually};
+
+const DELETED: &str = "deleted-during-the-fault";
+/// Longer than any case takes from the start of its fault to the operator's work.
+const DUE_AFTER: Duration = Duration::from_secs(40);
+
+pub(super) struct Meanwhile {
+    topics: Endangered,
+}
+
+impl Meanwhile {
+    /// Creates the topics that the operator will change. Called before the fault.
+    pub(super) async fn prepare(lab: &Lab) -> Result<Self> {
+        let configs = json!({ "file.delete.delay.ms": "1000" });
+        lab.operator.create_topic(DELETED, &configs).await?;
+        let topics = Endangered::create(lab, DUE_AFTER).await?;
+        Ok(Self { topics })
+    }
+
+    /// Changes settings, deletes a topic and a key, moves a partition, drains a broker, restarts the
+    /// nodes that may stop, and lets the old settings become due.
+    pub(super) async fn work(&self, lab: &Lab, victims: &[Machine]) -> Result<()> {
+        let operator = &lab.operator;
+        self.topics.save(lab).await?;
+        eventually(SETTLE, async || {
+            // An attempt that timed out may have succeeded.
+            if lab.cluster.active()?.1.topic(DELETED).is_some() {
+                let path = format!("/topics/{DELETED}");
+                operator.call(Method::DELETE, &path, None).await?;
+            }
+            Ok(())
+        })
+        .await
+        .context("writes-continue: no topic can be deleted")?;
+        let key = lab.workload.write_a_key().await?;
+        lab.workload.delete_key(&key).await?;
+
+        let sound = BROKERS.into_iter();
+        let sound: Vec<_> = sound
+            .filter(|id| !victims.contains(&Machine::Broker(*id)))
+            .take(2)
+            .collect();
+        operator.reassign(TRANSFERS, &sound).await?;
+        lab.workload.progress(2).await?;
+        operator.reassign(TRANSFERS, &BROKERS).await?;
+        for action in ["drain", "undrain"] {
+            let path = format!("/brokers/{}/{action}", sound[0]);
+            operator.post(&path, &json!({})).await?;
+            lab.workload.progress(2).await?;
+        }
+        for machine in MACHINES.into_iter().filter(|it| !victims.contains(it)) {
+            restart_if_safe(lab, machine).await?;
+        }
+        self.topics.outlast().await;
+        lab.workload.progress(2).await?;
+        lab.workload.expect_compacted(&key);
+        Ok(())
+    }
+
+    pub(super) async fn check(&self, lab: &Lab) -> Result<()> {
+        eventually(SETTLE, async || self.topics.check(lab)).await
+    }
+}
+
+/// One step of `kuorum cluster roll`.
+async fn restart_if_safe(lab: &Lab, machine: Machine) -> Result<()> {
+    let path = match machine {
+        Machine::Broker(id) => format!("/stop-checks/{id}?role=broker"),
+        Machine::Controller(id) => format!("/stop-checks/{id}?role=controller"),
+    };
+    let check = eventually(SETTLE, async || lab.operator.get(&path).await).await?;
+    if check["safe"] == true {
+        lab.cluster.stop(machine).await?;
+        lab.cluster.start(&[machine]);
+        lab.workload.progress(3).await?;
+    }
+    Ok(())
+}
