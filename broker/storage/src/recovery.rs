@@ -211,6 +211,9 @@ impl<D: Dir> Recoverer<'_, D> {
         let mut list = self.open_segments(entries)?;
         self.note_holes(&mut list, entries)?;
         compacted::mark_stale(self.dir, &mut list)?;
+        if self.known.clean {
+            compacted::mark_overwritten(self.dir, &mut list, self.claims.recovery_point)?;
+        }
         self.learn_epochs_in_holes(&list)?;
         if !self.unknown_epochs.is_empty() && self.dir.read_file(EPOCHS)?.is_some() {
             // The next recovery would trust the file once a checkpoint has passed the damage.

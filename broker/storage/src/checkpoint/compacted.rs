@@ -67,3 +67,21 @@ pub(crate) fn mark_stale<D: Dir>(dir: &D, segments: &mut [Segment<D>]) -> io::Re
     }
     Ok(())
 }
+
+/// Marks the closed segments below `closed_at`, where a clean shutdown left the log, if the log goes on
+/// beyond it. A backup was then copied over newer files, and brought its own list of segments along.
+pub(crate) fn mark_overwritten<D: Dir>(
+    dir: &D,
+    segments: &mut [Segment<D>],
+    closed_at: Offset,
+) -> io::Result<()> {
+    if let Some((active, closed)) = segments.split_last_mut()
+        && active.base > closed_at
+        && !read(dir)?.is_empty()
+    {
+        for segment in closed.iter_mut().take_while(|it| it.base < closed_at) {
+            segment.may_be_stale |= segment.size > 0;
+        }
+    }
+    Ok(())
+}

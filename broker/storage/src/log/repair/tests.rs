@@ -795,3 +795,52 @@ fn an_older_compacted_segment_with_its_own_indexes_revives_nothing() {
     }
     assert!(revived > 0, "no older copy had a deleted key");
 }
+
+#[test]
+fn a_backup_that_is_copied_over_newer_segments_revives_nothing() {
+    let mut revived = 0;
+    for seed in 0..10 {
+        let nodes = cluster::<2>(seed, true);
+        let (node, table) = (&nodes[0], nodes[0].table());
+        let config = LogConfig {
+            index_checksums: true,
+            segment_bytes: 1,
+            ..node.log.borrow().config().clone()
+        };
+        node.log.borrow_mut().set_config(config.clone());
+        node.compact(Offset(22), 10);
+        let bases = node.bases();
+        let backup = CheckpointedState {
+            clean: true,
+            same_boot: true,
+            recovery_point: bases[bases.len() / 2],
+            cleaned: node.log.borrow().cleaned(),
+            ..CheckpointedState::default()
+        };
+        let mut names: Vec<_> = (node.dir.list().unwrap().into_iter())
+            .map(|entry| entry.name)
+            .collect();
+        names.retain(|name| parse_name(name).is_none_or(|(at, _)| at < backup.recovery_point));
+        let read = |name: &String| node.dir.read_file(name).unwrap().unwrap();
+        let contents: Vec<_> = names.iter().map(read).collect();
+        for round in 2..6 {
+            node.compact(Offset(round * 22), round * 10);
+        }
+        let placeholder = open(
+            &SimDir::new(0),
+            config.clone(),
+            CheckpointedState::default(),
+        );
+        node.log.replace(placeholder).close().unwrap();
+        for (name, bytes) in names.iter().zip(&contents) {
+            write_atomically(&node.dir, name, bytes).unwrap();
+        }
+        node.log.replace(open(&node.dir, config, backup));
+        assert!(node.is_damaged(), "seed {seed}");
+        revived += usize::from(node.table() != table);
+        repair(&nodes);
+        let found = (node.is_damaged(), node.table());
+        assert_eq!(found, (false, table), "seed {seed}");
+    }
+    assert!(revived > 0, "no backup had a deleted key");
+}
