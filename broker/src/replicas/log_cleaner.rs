@@ -200,7 +200,8 @@ impl LogCleaner {
         let mut directories = BTreeMap::new();
         for hosted in self.replicas.all().iter().filter(|it| !it.hangs()) {
             let now = self.clock.now();
-            hosted.with(|partition, _| {
+            // The lock may be held by a write to a disk that is not yet known to hang.
+            hosted.try_with(|partition, _| {
                 let log = partition.log();
                 let least = f64::from(log.config().min_dirty_ppm) / 1e6;
                 if let Some(dirty) = partition.dirt(now).filter(|dirty| dirty.ratio() > least) {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use kuorum_metadata::record::{self, DeletedRecords};
 use kuorum_protocol::{DirectoryId, Now, Timestamp};
 use kuorum_storage::journal::{Journal, JournalOptions};
@@ -85,34 +85,57 @@ pub async fn run(
             }
         }
     };
-    let retention = async {
-        let mut retention = every(intervals.retention);
-        let mut budget = EventBudget(EventBudget::BURST);
-        while next_retention(&mut retention, &replicas, &stop).await {
-            // The time is taken first, so that nothing more expires if the process is paused later.
-            let now = clock.earliest_now();
-            let confirmation = stop.run_until_cancelled(freshness.confirm("retention"));
-            let Some(is_confirmed) = confirmation.await else {
-                break;
-            };
-            let _permit = replicas.deletion_lock.permit(Duration::MAX).await;
-            let (replicas, stop) = (Arc::clone(&replicas), stop.clone());
-            let deletions =
-                blocking(move || delete_expired(&replicas, now, is_confirmed, &stop)).await;
-            let deletions = budget.choose(deletions);
-            if !deletions.is_empty() {
-                reports.push_deletions(deletions);
-            }
-        }
-    };
     let roots = replicas.log_dirs().roots();
     let directories: Vec<_> = roots
         .map(|(id, dir)| {
             let checkpoints = write_checkpoints(&replicas, id, intervals.checkpoints, &stop);
-            join(checkpoints, complete_deletions(&replicas, id, dir, &stop))
+            let retention = Retention {
+                replicas: &replicas,
+                reports: &reports,
+                freshness: &freshness,
+                clock: &clock,
+            };
+            let retention = retention.run(id, dir, intervals.retention, &stop);
+            join3(
+                checkpoints,
+                retention,
+                complete_deletions(&replicas, id, dir, &stop),
+            )
         })
         .collect();
-    tokio::join!(ticks, confirmations, retention, join_all(directories));
+    tokio::join!(ticks, confirmations, join_all(directories));
+}
+
+/// What retention needs.
+struct Retention<'a> {
+    replicas: &'a Arc<ReplicaManager>,
+    reports: &'a EventReports,
+    freshness: &'a Freshness,
+    clock: &'a Clock,
+}
+
+impl Retention<'_> {
+    /// Applies retention in one log directory, so that a hung disk delays no other.
+    async fn run(self, id: DirectoryId, dir: &AnyDir, period: Duration, stop: &CancellationToken) {
+        let mut passes = every(period);
+        let mut budget = EventBudget(EventBudget::BURST);
+        while next_retention(&mut passes, dir, stop).await {
+            // The time is taken first, so that nothing more expires if the process is paused later.
+            let now = self.clock.earliest_now();
+            let confirmation = stop.run_until_cancelled(self.freshness.confirm("retention"));
+            let Some(is_confirmed) = confirmation.await else {
+                break;
+            };
+            let _permit = self.replicas.deletion_lock.permit(Duration::MAX).await;
+            let (replicas, stop) = (Arc::clone(self.replicas), stop.clone());
+            let deletions =
+                blocking(move || delete_expired(&replicas, id, now, is_confirmed, &stop)).await;
+            let deletions = budget.choose(deletions);
+            if !deletions.is_empty() {
+                self.reports.push_deletions(deletions);
+            }
+        }
+    }
 }
 
 /// Writes the checkpoints of one log directory, so that a hung disk delays no other.
@@ -164,25 +187,24 @@ pub(super) async fn maintain_journal(
     }
 }
 
-/// Like [`next`], but returns early while a disk is full.
+/// Like [`next`], but returns early while the disk is full.
 async fn next_retention(
     interval: &mut tokio::time::Interval,
-    replicas: &ReplicaManager,
+    dir: &AnyDir,
     stop: &CancellationToken,
 ) -> bool {
     tokio::select! {
         biased;
         is_due = next(interval, stop) => is_due,
-        () = full_disk(replicas) => true,
+        () = full_disk(dir) => true,
     }
 }
 
-/// Waits for [`RETENTION_WHEN_FULL`], and then until a disk is full.
-async fn full_disk(replicas: &ReplicaManager) {
+/// Waits for [`RETENTION_WHEN_FULL`], and then until the disk is full.
+async fn full_disk(dir: &AnyDir) {
     loop {
         tokio::time::sleep(RETENTION_WHEN_FULL).await;
-        let mut roots = replicas.log_dirs().roots();
-        if roots.any(|(_, dir)| dir.space_level() >= SpaceLevel::Full) {
+        if dir.space_level() >= SpaceLevel::Full {
             return;
         }
     }
@@ -220,16 +242,19 @@ fn every(period: Duration) -> tokio::time::Interval {
     interval
 }
 
-/// Applies retention to every partition and logs each deletion. Returns the deletions for the
-/// partitions that this broker leads.
+/// Applies retention to the partitions in `directory` and logs each deletion. Returns the deletions
+/// for the partitions that this broker leads.
 fn delete_expired(
     replicas: &ReplicaManager,
+    directory: DirectoryId,
     now: Now,
     is_confirmed: bool,
     stop: &CancellationToken,
 ) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
-    for hosted in replicas.all_current() {
+    let mut here = replicas.all_current();
+    here.retain(|hosted| hosted.directory == directory);
+    for hosted in here {
         while !stop.is_cancelled()
             && let Some(check) = hosted.with(|it, _| it.log().plan_time_check(now.wall))
         {
@@ -383,7 +408,7 @@ mod tests {
             };
             dir.activity().space().measured(space, None);
             let (began, mut interval) = (Instant::now(), every(Duration::from_secs(300)));
-            assert!(next_retention(&mut interval, replicas, &stop).await);
+            assert!(next_retention(&mut interval, dir, &stop).await);
             assert_eq!(began.elapsed().as_secs(), seconds);
         }
     }
