@@ -691,7 +691,7 @@ async fn a_hung_disk_delays_the_metadata_of_its_own_replicas_only() {
     let applied = broker.apply_metadata(change);
     let mut applied = std::pin::pin!(applied);
     let one_is_created = async {
-        while replicas.len() < 3 {
+        while leads("new-1").or(leads("new-2")) != Some(true) {
             tokio::task::yield_now().await;
         }
     };
