@@ -29,7 +29,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
                 "{} was acknowledged at {place} and is lost",
                 write.id
             )),
-            Some(offsets) if !offsets.contains(&offset) => wrong.push(format!(
+            Some(offsets) if offset >= 0 && !offsets.contains(&offset) => wrong.push(format!(
                 "{} was acknowledged at {place} and is read at {offsets:?}",
                 write.id
             )),

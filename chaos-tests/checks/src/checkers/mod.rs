@@ -235,7 +235,8 @@ pub(crate) struct Wrote<'a> {
     pub partition: i32,
     pub id: u64,
     pub outcome: Outcome,
-    /// −1 if it was not acknowledged.
+    /// −1 if it was not acknowledged, or without an offset: librdkafka takes the success of a later
+    /// batch as the acknowledgement of an earlier one.
     pub offset: i64,
     pub error: Option<&'a str>,
 }

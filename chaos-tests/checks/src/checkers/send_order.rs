@@ -1,9 +1,9 @@
 //! A producer's records are in each partition in the order in which it sent them (Jepsen's
 //! "nonmonotonic-send").
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
-use super::{Checker, Outcome, Run};
+use super::{Checker, FINAL, Outcome, Run};
 
 pub(super) const CHECKER: Checker = Checker {
     name: "send-order",
@@ -12,14 +12,18 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
+    let read: HashMap<u64, i64> = (run.polls().filter(|poll| poll.reader == FINAL))
+        .map(|poll| (poll.id, poll.offset))
+        .collect();
     let mut sent: BTreeMap<(&str, &str, i32), BTreeMap<u64, i64>> = BTreeMap::new();
     for write in run.writes().filter(|write| write.outcome == Outcome::Acked) {
         // Offsets are reused after an unclean election, so they say nothing about order there.
         if !run.may_lose_of(write.topic, write.partition) && !run.may_repeat(write.stream) {
             let place = (write.stream, write.topic, write.partition);
-            sent.entry(place)
-                .or_default()
-                .insert(write.id, write.offset);
+            let told = Some(&write.offset).filter(|offset| **offset >= 0);
+            if let Some(offset) = told.or(read.get(&write.id)) {
+                sent.entry(place).or_default().insert(write.id, *offset);
+            }
         }
     }
     let mut wrong = Vec::new();

@@ -352,6 +352,22 @@ fn only_a_producer_that_is_not_idempotent_may_write_twice_and_out_of_turn() {
 }
 
 #[test]
+fn a_record_that_was_acknowledged_without_an_offset_must_be_read_in_its_turn() {
+    let complaints_after = |read: &[u64]| {
+        let mut entries = good();
+        for (id, offset) in read.iter().zip(3..) {
+            entries.push(polled(FINAL, offset, 2, *id));
+            entries.extend((*id == 10).then(|| acked(10, offset)));
+        }
+        entries.push(acked(9, -1));
+        complaints(&entries, &[])
+    };
+    assert_eq!(complaints_after(&[9, 10]), Vec::<&str>::new());
+    assert_eq!(complaints_after(&[10, 9]), ["send-order"]);
+    assert_eq!(complaints_after(&[10]), ["acked-is-read", "lost-write"]);
+}
+
+#[test]
 fn each_property_refuses_its_bad_history() {
     type Row = (&'static str, Vec<Entry>, &'static [&'static str]);
     let rows: Vec<Row> = vec![
