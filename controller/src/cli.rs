@@ -133,7 +133,7 @@ async fn serve(config: ControllerConfig) -> Result<()> {
             // data to disk.
             match ended.can_restart {
                 true => return Err(restart(&ended.what)),
-                false => bail!("{}; repair the cause and start this controller again", ended.what),
+                false => bail!("{}; this controller cannot run until that is resolved", ended.what),
             }
         }
     }

@@ -230,7 +230,10 @@ impl Node {
             None => Ok(()),
             Some(NodeFailure::Broker(failure)) => bail!("{failure}"),
             Some(NodeFailure::Controller(ended)) => {
-                bail!("{}; repair the cause and start this node again", ended.what)
+                bail!(
+                    "{}; this node cannot run until that is resolved",
+                    ended.what
+                )
             }
         }
     }

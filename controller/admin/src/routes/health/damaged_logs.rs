@@ -69,8 +69,8 @@ pub(super) fn findings(
             "DAMAGED_LOGS",
             damaged,
             "part of a replica's log is damaged or missing, and is not served",
-            "the broker repairs it from the other replicas: make sure that they run, and check its \
-             disk",
+            "the broker repairs it from the other replicas: make sure that they run and that it can \
+             reach their `http.listener`, and check its disk",
         ),
         Finding::problem(
             "LOST_RECORDS",

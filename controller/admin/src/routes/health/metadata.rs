@@ -54,7 +54,7 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
         "OFFLINE_LOG_DIRECTORIES",
         offline_directories(image).into_iter().map(Item::cluster),
         "a log directory has failed or did not come back with its broker: its replicas are out of sync and cannot lead",
-        "repair or replace the disk and start the broker again; the broker's log says what went wrong with it",
+        "the broker's log says what went wrong. A disk that hung is used again once it responds; otherwise repair or replace it and start the broker again",
     ));
     reasons.extend(offline_partitions(image));
     reasons.extend(under_min_isr(image));
@@ -138,7 +138,7 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
         .into_iter()
         .map(|((broker, directory), replicas)| {
             match directory {
-                DirectoryId::LOST => format!("broker-{broker}, a directory that failed before anything was in it: {replicas} replica(s)"),
+                DirectoryId::LOST => format!("broker-{broker}, not created because a directory failed or hangs: {replicas} replica(s)"),
                 _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
             }
         })
