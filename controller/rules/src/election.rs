@@ -28,8 +28,8 @@ pub enum Eligibility {
     Active,
     /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
-    /// The broker is active, but this replica has an [`Impairment`], or the broker is slow to apply
-    /// the metadata. It yields even to a replica that is being drained.
+    /// The broker is active, but this replica has an [`Impairment`] or could not commit as the
+    /// leader, or the broker is slow to apply the metadata. It yields even to one being drained.
     Impaired,
     /// Like `Impaired`, but followers cannot catch up with this replica, so it also yields to
     /// members of the ELR.
@@ -431,9 +431,12 @@ pub fn candidacy(
     eligibility: impl Fn(BrokerId) -> Eligibility,
 ) -> Eligibility {
     let rank = rank(image, soft, key, partition, replica, eligibility);
-    match rank.is_electable() && soft.restarted.holds_back(key, partition, replica) {
-        true => Eligibility::Suspect,
-        false => rank,
+    if rank.is_electable() && soft.restarted.holds_back(key, partition, replica) {
+        Eligibility::Suspect
+    } else if soft.impairments().stalls().has_stalled(image, key, replica) {
+        rank.max(Eligibility::Impaired)
+    } else {
+        rank
     }
 }
 

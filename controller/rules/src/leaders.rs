@@ -85,9 +85,21 @@ fn preferred(
         ));
     }
     let eligibility = election::candidacies(image, soft, (topic.id, index), partition);
+    // An operator may elect a leader that has stalled, to find out whether its fault is gone.
+    let is_sound = |replica| {
+        let of_broker = |id| soft.eligibility(image, id);
+        election::rank(
+            image,
+            soft,
+            (topic.id, index),
+            partition,
+            replica,
+            of_broker,
+        ) == Eligibility::Active
+    };
     let candidate = preferred
         .filter(|replica| is_in_sync(partition, *replica))
-        .filter(|replica| eligibility(*replica) == Eligibility::Active);
+        .filter(|replica| eligibility(*replica).is_electable() && is_sound(*replica));
     let Some(leader) = candidate else {
         return Err(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,

@@ -309,12 +309,28 @@ fn a_partition_is_handed_over_again_only_after_a_commit() {
     for (high_watermark, expected) in [
         (4, "leader=2 epoch=1 isr=2 elr=1,3"),
         (5, "leader=2 epoch=1 isr=2 elr=1,3"),
-        (6, "leader=1 epoch=2 isr=1,2,3"),
+        (6, "leader=3 epoch=2 isr=1,2,3"),
     ] {
         let mut world = cluster(3, "1,2,3");
         propose(&mut world, "1", Some(5));
         propose(&mut world, "2", Some(high_watermark));
         assert_eq!(world.line("a"), expected, "{high_watermark}");
+    }
+}
+
+#[test]
+fn a_stalled_leader_ranks_behind_the_sound_replicas() {
+    for (faults, expected) in [
+        ("2:drained", 3),
+        ("3:drained 2:drained", 2),
+        ("2:full 3:full", 2),
+    ] {
+        let mut world = cluster(3, "1,2,3");
+        propose(&mut world, "1", Some(5));
+        for broker in [3, 2] {
+            report(&mut world, broker, faults);
+        }
+        assert_eq!(leader(&world, "a"), expected, "{faults}");
     }
 }
 
