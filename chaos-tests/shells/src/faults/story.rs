@@ -603,6 +603,19 @@ impl Story<'_> {
         self.lab.operator.wait_until_in_sync().await
     }
 
+    /// A replica that was moved off a failed disk and back is on the other disk, and the broker keeps
+    /// its first log as a stray.
+    fn delete_moved_stray(&self) -> Result<()> {
+        let (data, stray) = (
+            self.cluster.data(self.victim),
+            format!("{TRANSFERS}-0.0-stray"),
+        );
+        if self.case.variant == Variant::TwoDirectories && data.subdirectory(&stray).exists()? {
+            data.remove_all(&stray)?;
+        }
+        Ok(())
+    }
+
     async fn cut_all_power(&self) {
         // As in Kafka, followers persist a new log start a little after DeleteRecords returns.
         sleep_until(self.began + CLEANUP).await;
@@ -682,7 +695,10 @@ impl Story<'_> {
             self.report.remedy = Some(remedy);
             workload.progress(2).await?;
             match remedy {
-                Remedy::Restart => self.restart().await?,
+                Remedy::Restart => {
+                    self.restart().await?;
+                    self.delete_moved_stray()?;
+                }
                 Remedy::ReplaceDisk => self.lab.replace_disk(self.victim).await?,
             }
         }
