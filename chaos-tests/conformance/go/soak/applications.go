@@ -72,7 +72,7 @@ func table(app *application) error {
 }
 
 func transfers(app *application) error {
-	client, err := kgo.NewClient(app.options(chosenPartition, kgo.TransactionalID(app.clientID))...)
+	client, err := kgo.NewClient(app.options(chosenPartition, kgo.TransactionalID(app.clientID), retryEOF)...)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func auditor(app *application) error {
 
 func bookkeeper(app *application) error {
 	session, err := kgo.NewGroupTransactSession(app.options(
-		chosenPartition, kgo.TransactionalID(app.clientID), readCommitted, commonAssignor,
+		chosenPartition, kgo.TransactionalID(app.clientID), retryEOF, readCommitted, commonAssignor,
 		kgo.ConsumerGroup("soak-bookkeeper"), kgo.ConsumeTopics("orders"))...)
 	if err != nil {
 		return err
@@ -265,3 +265,7 @@ func idOf(record *kgo.Record) uint64 {
 	}
 	return value.ID
 }
+
+// The only setting that differs from a default, as docs/exactly-once.md advises. Without it, a broker that
+// dies during a connection's first request makes a transaction's end fail for good.
+var retryEOF = kgo.AlwaysRetryEOF()
