@@ -35,7 +35,14 @@ impl<D: Dir, T> Partition<D, T> {
                     FollowerStep::Fetch { .. } if !self.log.unknown_epochs().is_empty() => {
                         FollowerStep::Nothing
                     }
-                    step => step,
+                    mut step => {
+                        if let FollowerStep::Fetch { offset, ticket, .. } = &mut step
+                            && ticket.compares
+                        {
+                            *offset = self.compared_offset();
+                        }
+                        step
+                    }
                 }
             }
             _ => FollowerStep::Nothing,
@@ -242,6 +249,17 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) {
         let view = self.log_view();
+        let failure = match failure {
+            // A log start within the last batch leaves nothing to compare, as one after it does.
+            FetchFailure::OutOfRange {
+                leader_log_start: Some(start),
+            } if ticket.compares && start < view.log_end && self.compared_offset() < start => {
+                FetchFailure::OutOfRange {
+                    leader_log_start: Some(view.log_end),
+                }
+            }
+            other => other,
+        };
         let Role::Follower(follower) = &mut self.role else {
             return;
         };

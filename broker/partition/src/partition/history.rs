@@ -27,15 +27,29 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.config().compact || self.log.cleaned() > self.log.start_offset()
     }
 
+    /// Returns the offset at which the last batch is fetched. The leader takes it for this log's end,
+    /// so it must begin a batch, or the high watermark could split one. Reads the disk.
+    pub(super) fn compared_offset(&self) -> Offset {
+        let (end, last) = (self.log.end_offset(), self.log.end_offset().plus(-1));
+        let bytes = self.log.read(last, end, 1, true).unwrap_or_default();
+        // The gaps of compaction begin at different offsets on each replica.
+        let own = batches(&bytes).next().and_then(Result::ok);
+        let base = own.filter(|batch| batch.record_count() > 0);
+        base.map_or(last, |batch| {
+            batch.base_offset().max(self.log.start_offset())
+        })
+    }
+
     /// Handles the response to a fetch of the log's last batch. Reads the disk.
     pub(super) fn compare_last_batch(&mut self, fetched: &Fetched, now: Now, fx: &mut Effects<T>) {
         let view = self.log_view();
         let last = view.log_end.plus(-1);
+        let from = self.compared_offset();
         let leaders = batches(&fetched.records).next().and_then(Result::ok);
         let Some(leaders) = leaders.filter(|batch| {
             batch.crc_is_valid()
                 && batch.leader_epoch() <= self.known.leader_epoch
-                && (batch.base_offset()..batch.next_offset()).contains(&last)
+                && (batch.base_offset()..batch.next_offset()).contains(&from)
         }) else {
             // A full disk is sent no records, and must learn the log start to get room again.
             self.leaders_high_watermark = Some(fetched.high_watermark);
