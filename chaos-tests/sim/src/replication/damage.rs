@@ -50,10 +50,10 @@ impl Peers for Site<'_, '_> {
     }
 }
 
-/// Counts the batches whose leader epoch differs from the one that `log` knows for their offset,
-/// if the segment at `base` held the bytes `changed`.
-fn wrong_epochs(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<usize> {
-    let mut count = 0;
+/// Whether a batch's leader epoch would be wrong beside any other damage, if the segment at `base`
+/// held the bytes `changed`.
+fn hides_an_epoch(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<bool> {
+    let (mut count, mut is_damaged) = (0, false);
     for segment in log.segments() {
         let name = format!("{:020}.log", segment.base_offset.0);
         let stored = log.dir().read_file(&name)?.unwrap_or_default();
@@ -68,8 +68,10 @@ fn wrong_epochs(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<u
             .filter(|it| it.crc_is_valid() && it.base_offset() >= log.start_offset())
             .filter(|it| log.leader_epochs().epoch_at(it.base_offset()) != Some(it.leader_epoch()))
             .count();
+        let used = &bytes[..bytes.len().min(segment.size_bytes as usize)];
+        is_damaged |= !batches(used).all(|batch| batch.is_ok_and(|batch| batch.crc_is_valid()));
     }
-    Ok(count)
+    Ok(count > 1 || (count == 1 && is_damaged))
 }
 
 impl World {
@@ -135,8 +137,8 @@ impl World {
                 let mut flipped = file.read_up_to(file.len()? as usize, 0)?;
                 flipped[position as usize] = byte;
                 // No checksum covers a batch's epoch. Above the checkpoint, recovery infers it from
-                // the neighbouring batches, which works for only one wrong epoch.
-                if is_recent && wrong_epochs(hosted.lock().partition.log(), base, &flipped)? > 1 {
+                // the neighbouring batches, which works only if nothing else is damaged.
+                if is_recent && hides_an_epoch(hosted.lock().partition.log(), base, &flipped)? {
                     return Ok(None);
                 }
                 file.write_at(&[byte], position)
