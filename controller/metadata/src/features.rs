@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use kuorum_protocol::error_code::ErrorCode;
 
 use crate::image::{
-    INTEGRITY_LEVEL, KUORUM_VERSION, METADATA_VERSION, MetadataImage, SECURITY_LEVEL,
-    SHARE_VERSION, TRANSACTION_VERSION,
+    KUORUM_VERSION, METADATA_VERSION, MetadataImage, RESTORE_LEVEL, SECURITY_LEVEL, SHARE_VERSION,
+    TRANSACTION_VERSION,
 };
 use crate::refusal::Refusal;
 
@@ -40,7 +40,7 @@ pub const FEATURES: [Feature; 4] = [
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,
-        max_level: INTEGRITY_LEVEL,
+        max_level: RESTORE_LEVEL,
     },
     Feature {
         name: SHARE_VERSION,

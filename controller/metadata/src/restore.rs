@@ -8,6 +8,19 @@ use serde::{Deserialize, Serialize};
 /// The quorum setting that names the restore point from which the whole cluster was restored.
 pub const RESTORED_POINT: &str = "restored.point";
 
+/// The quorum setting with the highest sequence number that a restore point may have. It is raised
+/// before the point is written, so a higher one in the store is from a history that was lost.
+pub const POINT_SEQUENCE: &str = "archive.point.sequence";
+/// The quorum setting that describes the last deletion without a complete restore point.
+pub const UNSAVED_DELETION: &str = "archive.unsaved.deletion";
+
+/// Topics that were deleted without a complete restore point.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsavedDeletion {
+    pub topics: Vec<String>,
+    pub at: Timestamp,
+}
+
 /// The origin of a restored topic. It lets any controller finish the restore and report on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicRestore {
@@ -27,6 +40,10 @@ pub struct TopicRestore {
     pub notes: Vec<String>,
     /// What could not be restored.
     pub missing: Vec<String>,
+    /// Whether the replicas download the records that the topic's settings keep locally, and the
+    /// inherited objects are copied. Needs `kuorum.version` 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refills: bool,
 }
 
 /// The state of the groups' offsets on a restored topic.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::ownership::{Unassigned, missed_recovery};
 use kuorum_metadata::record::ConfigResource;
@@ -382,6 +383,10 @@ impl<'a> Configured<'a> {
                 | ConfigResource::ControllerFile
                 | ConfigResource::Broker(_) => return Self::All,
             }
+        }
+        if !topics.is_empty() || !delta.topics_removed.is_empty() {
+            // These are archived whenever any other topic is.
+            topics.extend([CONSUMER_OFFSETS, SHARE_GROUP_STATE]);
         }
         Self::Only(topics)
     }

@@ -18,6 +18,33 @@ const CREDENTIALS: &str = "archive.credentials";
 const KEY_ID: &str = "archive.access.key.id";
 const SECRET_KEY: &str = "archive.secret.access.key";
 
+/// The names of the settings that lead to one store.
+struct StoreKeys {
+    url: &'static str,
+    endpoint: &'static str,
+    region: &'static str,
+    credentials: &'static str,
+    key_id: &'static str,
+    secret_key: &'static str,
+}
+
+const OWN: StoreKeys = StoreKeys {
+    url: URL,
+    endpoint: ENDPOINT,
+    region: REGION,
+    credentials: CREDENTIALS,
+    key_id: KEY_ID,
+    secret_key: SECRET_KEY,
+};
+const SOURCE: StoreKeys = StoreKeys {
+    url: "archive.source.url",
+    endpoint: "archive.source.endpoint",
+    region: "archive.source.region",
+    credentials: "archive.source.credentials",
+    key_id: "archive.source.access.key.id",
+    secret_key: "archive.source.secret.access.key",
+};
+
 pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     URL, Text, Null,
         "Where old records and restore points are stored: `s3://BUCKET/PATH`, or `file:///PATH` \
@@ -30,6 +57,16 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
          role. An `s3://` URL requires it. Kuorum only.";
     KEY_ID, Password, Null, "The access key's id, for `archive.credentials=static`. Kuorum only.";
     SECRET_KEY, Password, Null, "The access key's secret. Kuorum only.";
+    SOURCE.url, Text, Null,
+        "Where the archive that this cluster was restored from is now, if it has moved. Kuorum only.";
+    SOURCE.endpoint, Text, Null,
+        "The server of that archive, if it is not `archive.endpoint`. Kuorum only.";
+    SOURCE.region, Text, Null, "The region of that archive, if it is not `archive.region`. Kuorum only.";
+    SOURCE.credentials, Choice(&["static", "web.identity", "instance"]), Null,
+        "How a node logs in to that archive, if not as `archive.credentials` says. Kuorum only.";
+    SOURCE.key_id, Password, Null,
+        "The access key's id, for `archive.source.credentials=static`. Kuorum only.";
+    SOURCE.secret_key, Password, Null, "That access key's secret. Kuorum only.";
 };
 
 /// A node's archive settings. Without a URL, the others still apply to inherited objects.
@@ -41,6 +78,8 @@ pub struct ArchiveConfig {
     pub region: Option<String>,
     pub kms_key_id: Option<String>,
     pub credentials: Option<ArchiveCredentials>,
+    /// The settings for inherited objects, if any of `archive.source.*` is set.
+    pub source: Option<Box<Self>>,
 }
 
 /// `archive.credentials`: how a node logs in to S3.
@@ -61,33 +100,49 @@ impl ArchiveConfig {
     }
 
     pub(super) fn read(values: &mut Values) -> Self {
-        let config = Self {
-            url: url(values, URL, URL_FORMS),
-            endpoint: url(
-                values,
-                ENDPOINT,
-                [("https://", "HOST:PORT"), ("http://", "HOST:PORT")],
-            ),
-            region: values.get(REGION),
-            kms_key_id: values.get(KMS_KEY),
-            credentials: credentials(values),
-        };
+        let own = Self::read_store(values, &OWN);
         values.require(
-            config.credentials.is_some() || !values.text(URL).starts_with("s3://"),
+            own.credentials.is_some() || !values.text(URL).starts_with("s3://"),
             &[CREDENTIALS, URL],
             format!("missing key {CREDENTIALS}: S3 needs static, web.identity or instance"),
         );
+        let kms_key_id: Option<String> = values.get(KMS_KEY);
         values.require(
-            is_name(values.text(REGION)),
-            &[REGION],
-            format!("{REGION} must be a name such as eu-west-1, without quotes or a comment"),
-        );
-        values.require(
-            config.kms_key_id.is_none() || !values.text(URL).starts_with("file:"),
+            kms_key_id.is_none() || !values.text(URL).starts_with("file:"),
             &[KMS_KEY, URL],
             format!("{KMS_KEY} cannot encrypt a directory; it needs an s3:// URL"),
         );
-        config
+        let source = Self::read_store(values, &SOURCE);
+        let source = (source != Self::default()).then(|| {
+            Box::new(Self {
+                endpoint: source.endpoint.or(own.endpoint.clone()),
+                region: source.region.or(own.region.clone()),
+                credentials: source.credentials.or(own.credentials.clone()),
+                ..source
+            })
+        });
+        Self {
+            kms_key_id,
+            source,
+            ..own
+        }
+    }
+
+    fn read_store(values: &mut Values, names: &StoreKeys) -> Self {
+        let endpoints = [("https://", "HOST:PORT"), ("http://", "HOST:PORT")];
+        let region = names.region;
+        values.require(
+            is_name(values.text(region)),
+            &[region],
+            format!("{region} must be a name such as eu-west-1, without quotes or a comment"),
+        );
+        Self {
+            url: url(values, names.url, URL_FORMS),
+            endpoint: url(values, names.endpoint, endpoints),
+            region: values.get(region),
+            credentials: credentials(values, names),
+            ..Self::default()
+        }
     }
 }
 
@@ -130,20 +185,21 @@ fn is_name(text: &str) -> bool {
         .all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
 }
 
-fn credentials(values: &mut Values) -> Option<ArchiveCredentials> {
-    let is_static = values.text(CREDENTIALS) == "static";
-    for name in [KEY_ID, SECRET_KEY] {
+fn credentials(values: &mut Values, names: &StoreKeys) -> Option<ArchiveCredentials> {
+    let kind = names.credentials;
+    let is_static = values.text(kind) == "static";
+    for name in [names.key_id, names.secret_key] {
         let message = match (is_static, values.text(name).is_empty()) {
-            (true, true) => format!("missing key {name}: {CREDENTIALS}=static needs it"),
-            (false, false) => format!("{name} is used only with {CREDENTIALS}=static"),
+            (true, true) => format!("missing key {name}: {kind}=static needs it"),
+            (false, false) => format!("{name} is used only with {kind}=static"),
             _ => continue,
         };
-        values.require(false, &[name, CREDENTIALS], message);
+        values.require(false, &[name, kind], message);
     }
-    match values.text(CREDENTIALS) {
+    match values.text(kind) {
         "static" => Some(ArchiveCredentials::Static {
-            access_key_id: values.text(KEY_ID).into(),
-            secret_access_key: values.text(SECRET_KEY).into(),
+            access_key_id: values.text(names.key_id).into(),
+            secret_access_key: values.text(names.secret_key).into(),
         }),
         "web.identity" => Some(ArchiveCredentials::WebIdentity),
         "instance" => Some(ArchiveCredentials::Instance),

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use kuorum_security::Secret;
 
+use super::ArchiveConfig;
 use super::authentication::check_supported;
 use super::broker::BrokerConfig;
 use super::controller::ControllerConfig;
@@ -74,6 +75,17 @@ impl ControllerConfig {
     /// Returns the values in this file that all nodes must agree on.
     pub fn recorded_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
+    }
+}
+
+impl ArchiveConfig {
+    /// Reads the `archive.*` settings of any node's file, and ignores its other keys.
+    pub fn load_with(raw: &RawConfig, read: ReadExternal<'_>) -> Result<Self, ConfigErrors> {
+        let mut values = validate(raw, &[Scope::Process], read);
+        let is_relevant = |key: &str| key.starts_with("archive.");
+        (values.problems).retain(|problem| problem.key.as_deref().is_none_or(is_relevant));
+        let config = Self::read(&mut values);
+        values.finish(config)
     }
 }
 

@@ -8,13 +8,15 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use kuorum_protocol::{PartitionIndex, TopicId};
 
-use super::configs::TRANSACTION_STATE;
-use super::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, TopicImage};
+use super::configs::{TRANSACTION_STATE, is_internal_topic};
+use super::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RESTORE_LEVEL, TopicImage};
 use crate::archive::{PendingRestore, RemoteLog, RestoredLog, TopicArchive};
 use crate::config_def::items;
 use crate::delta::MetadataDelta;
-use crate::record::MetadataRecord;
-use crate::restore::{RESTORED_POINT, TopicRestore};
+use crate::record::{ConfigResource, MetadataRecord};
+use crate::restore::{
+    POINT_SEQUENCE, RESTORED_POINT, TopicRestore, UNSAVED_DELETION, UnsavedDeletion,
+};
 
 type Key = (TopicId, PartitionIndex);
 
@@ -38,6 +40,11 @@ impl MetadataImage {
         self.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL
     }
 
+    /// Whether the feature level allows restores to finish, and points to be counted.
+    pub fn supports_refills(&self) -> bool {
+        self.feature(KUORUM_VERSION) >= RESTORE_LEVEL
+    }
+
     /// The URL of this quorum's archive, once all nodes have been seen to share it.
     pub fn archive_url(&self) -> Option<&str> {
         let mut locations = self.archive.locations.iter();
@@ -54,6 +61,22 @@ impl MetadataImage {
     /// The URL of the objects under `prefix`, whether inherited or not.
     pub fn archive_location(&self, prefix: &str) -> Option<&str> {
         self.archive.locations.get(prefix).map(String::as_str)
+    }
+
+    /// Returns the URL of each prefix that a restore point with this image may need, if the point
+    /// was found under `prefix` at `url`. If the whole archive was copied there, the other prefixes
+    /// in it came along.
+    pub fn archive_locations_at(&self, prefix: &str, url: &str) -> BTreeMap<String, String> {
+        let mut locations = self.archive_sources();
+        let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
+        for location in locations.values_mut() {
+            let rest = (self.archive_url()).and_then(|old| location.strip_prefix(old));
+            if let Some(rest) = rest.filter(|rest| rest.is_empty() || is_copy(rest)) {
+                *location = format!("{url}{rest}");
+            }
+        }
+        locations.insert(prefix.to_owned(), url.to_owned());
+        locations
     }
 
     fn is_own_prefix(&self, prefix: &str) -> bool {
@@ -99,6 +122,31 @@ impl MetadataImage {
         self.archive.topics.values().map(|it| &**it)
     }
 
+    /// Whether a restored partition has records only in the archive that its settings keep locally.
+    pub fn lacks_restored_records(&self, id: TopicId, index: PartitionIndex) -> bool {
+        let log = self.remote_log(id, index);
+        let log = log.filter(|log| log.has_remote_records() && self.topic_restore(id).is_some());
+        log.zip(self.topic_by_id(id)).is_some_and(|(log, topic)| {
+            let settings = self.topic_archive(&topic.name);
+            !(settings.tiering || (settings.delete_on_disable && log.remote_storage))
+        })
+    }
+
+    /// Whether a partition's replicas are to download such records.
+    pub fn needs_refill(&self, id: TopicId, index: PartitionIndex) -> bool {
+        (self.topic_restore(id)).is_some_and(|restore| restore.refills)
+            && self.lacks_restored_records(id, index)
+    }
+
+    /// The highest sequence number that this cluster may have given to a restore point.
+    pub fn point_sequence(&self) -> Option<u64> {
+        self.quorum_setting(POINT_SEQUENCE)?.parse().ok()
+    }
+
+    pub fn unsaved_deletion(&self) -> Option<UnsavedDeletion> {
+        serde_json::from_str(self.quorum_setting(UNSAVED_DELETION)?).ok()
+    }
+
     /// Whether a topic refuses produces, because it is about to be deleted or replaced.
     pub fn is_closed(&self, id: TopicId) -> bool {
         self.closure_holders(id).next().is_some()
@@ -136,7 +184,8 @@ impl MetadataImage {
             value(name).parse::<i64>().ok().filter(|limit| *limit >= 0)
         };
         let is_needed = self.depends_on_archive(topic);
-        let enabled = is_needed || (is_on("archive.enable") && topic != TRANSACTION_STATE);
+        let is_wanted = || is_on("archive.enable") || self.holds_archived_offsets(topic);
+        let enabled = is_needed || (topic != TRANSACTION_STATE && is_wanted());
         let compacted = !is_needed && items(&value("cleanup.policy")).any(|it| it == "compact");
         TopicArchive {
             enabled,
@@ -149,6 +198,19 @@ impl MetadataImage {
             chunk_bytes: self.cluster_number("archive.chunk.bytes").unsigned_abs(),
             chunk_age: self.cluster_duration("archive.chunk.ms"),
         }
+    }
+
+    /// Whether `topic` is an internal one that may hold groups' positions in an archived topic. Only
+    /// its own `archive.enable` then excludes it, and not the cluster's default.
+    fn holds_archived_offsets(&self, topic: &str) -> bool {
+        let own_value = |name: &str| {
+            let settings = self.configs_of(&ConfigResource::Topic(name.to_owned()))?;
+            settings.get("archive.enable").map(String::as_str)
+        };
+        is_internal_topic(topic)
+            && self.supports_refills()
+            && own_value(topic).is_none()
+            && (self.topics()).any(|other| own_value(&other.name) == Some("true"))
     }
 
     /// Whether a topic has remote records. It then stays archived and uncompacted whatever its

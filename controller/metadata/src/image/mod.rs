@@ -56,6 +56,9 @@ pub const OPERATIONS_LEVEL: i16 = 3;
 /// The level of [`KUORUM_VERSION`] from which nodes may store anything that release 0.3.0 cannot
 /// read.
 pub const INTEGRITY_LEVEL: i16 = 4;
+/// The level of [`KUORUM_VERSION`] from which nodes may store anything that commit 3fc22a2 cannot
+/// read, or would ignore.
+pub const RESTORE_LEVEL: i16 = 5;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]

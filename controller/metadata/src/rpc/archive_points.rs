@@ -49,6 +49,9 @@ pub enum Step {
     CutRecords,
     /// End the pause.
     Resume,
+    /// Only if partitions of `topics` are offline: find out whether transactions have used those.
+    /// Needs `kuorum.version` 5.
+    CheckUnused { topics: BTreeSet<String> },
     /// Start uploading the records that the archive lacks.
     Upload {
         metadata_offset: i64,
@@ -66,6 +69,8 @@ pub enum StepReply {
     Done,
     /// The partitions of `__transaction_state` whose coordinators were paused until now.
     Resumed(Vec<(PartitionIndex, LeaderEpoch)>),
+    /// The partitions of `__transaction_state` whose coordinators know no transaction in the topics.
+    Unused(Vec<(PartitionIndex, LeaderEpoch)>),
     Uploading,
     /// The wanted partitions, except those of topics that have been deleted.
     Uploaded(Vec<UploadedPartition>),

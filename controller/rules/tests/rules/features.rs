@@ -127,7 +127,7 @@ fn kuorum_version_cannot_be_lowered() {
     let mut world = World::new();
     let refused = update(&mut world, &[("kuorum.version", 0, DOWN)], false);
     assert!(refused.message.unwrap().contains("may already store"));
-    assert_eq!(world.image.feature("kuorum.version"), 4);
+    assert_eq!(world.image.feature("kuorum.version"), 5);
 }
 
 /// Builds the feature levels that controllers 1, 2 and 3 report, from one character each: `n` runs
@@ -143,7 +143,7 @@ fn controllers(versions: &str) -> ControllerFeatures {
 
 #[test]
 fn a_new_cluster_starts_at_the_levels_that_all_controllers_support() {
-    for (versions, expected) in [("nnn", 4), ("non", 0), ("nn-", 0)] {
+    for (versions, expected) in [("nnn", 5), ("non", 0), ("nn-", 0)] {
         let records = features::initial_levels(&controllers(versions));
         let image = MetadataImage::from_records(0, &records);
         assert_eq!(image.feature("kuorum.version"), expected, "{versions}");

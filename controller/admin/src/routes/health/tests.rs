@@ -8,7 +8,7 @@ use kuorum_admin_api::{HangingTransaction, Health, HealthNote, HealthReason};
 use kuorum_controller_core::broker_client::Merged;
 use kuorum_controller_core::coordinator_topics::Demand;
 use kuorum_metadata::command::{Command, CreateTopics, NewTopic};
-use kuorum_metadata::image::{INTEGRITY_LEVEL, METADATA_VERSION};
+use kuorum_metadata::image::{METADATA_VERSION, RESTORE_LEVEL};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionRecord, RegisterBroker};
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::{BrokerId, DirectoryId, IncarnationId, Monotonic, Timestamp, TopicId};
@@ -355,7 +355,7 @@ fn an_older_feature_level_is_a_note_with_what_raises_it() {
         for (name, level) in [
             (METADATA_VERSION, metadata),
             ("transaction.version", transaction),
-            ("kuorum.version", INTEGRITY_LEVEL),
+            ("kuorum.version", RESTORE_LEVEL),
             ("share.version", 2),
         ] {
             let name = name.to_owned();
