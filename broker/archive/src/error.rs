@@ -27,6 +27,12 @@ impl ArchiveError {
     pub fn is_loss(&self) -> bool {
         matches!(self.kind, ErrorKind::Missing | ErrorKind::Damaged)
     }
+
+    /// Whether the object stays unreadable until an operator acts. Besides a loss, the cause may be
+    /// its storage class, its encryption key or a permission.
+    pub fn is_lasting(&self) -> bool {
+        self.is_loss() || self.kind == ErrorKind::Denied
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -19,6 +19,7 @@ mod store;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 pub use batches::EpochStart;
 pub use checksum::Section;
@@ -29,3 +30,4 @@ pub use manifest::{Entry, Manifest, PageRef, Summary, Walk, manifest_copies};
 pub use point::{Point, PointId, PointPartition, PointReason, PointRef, PointSummary, PointTopic};
 pub use store::{Fault, Listed, Memory, Operation, Stats, Store};
 pub use tail::TailWriter;
+pub use verify::Observer;

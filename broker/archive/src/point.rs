@@ -128,6 +128,10 @@ pub struct PointPartition {
     pub leader_epoch: LeaderEpoch,
     pub remote: Option<RemoteLog>,
     pub tails: Vec<TailRange>,
+    /// Set if the partition had no leader: the time of the earlier point whose contents it has, or
+    /// zero if no point had it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Timestamp>,
 }
 
 /// The part of a [`Point`] that is cheap to read.

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_stream::try_stream;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use kuorum_metadata::image::MetadataImage;
 #[cfg(feature = "mutations")]
 use kuorum_mutations::without;
 use kuorum_protocol::{QuorumId, Timestamp};
+use kuorum_transport::Backoff;
 use kuorum_transport::clock::Clock;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -47,6 +49,9 @@ pub(crate) const READ_BYTES: u64 = PART_BYTES as u64;
 const LIST_PAGE: usize = 1000;
 /// How many manifest heads and pages are kept. One takes about 3 kB.
 const CACHED_OBJECTS: usize = 4096;
+/// For how long [`Store::with_retries`] repeats a request, and its first and longest wait.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +66,7 @@ pub struct Store {
     shared: Arc<Shared>,
     is_writable: bool,
     uses_cache: bool,
+    retries: bool,
 }
 
 struct Shared {
@@ -69,8 +75,8 @@ struct Shared {
     clock: Clock,
     counters: Arc<Counters>,
     locations: Mutex<Locations>,
-    /// By URL.
-    buckets: Mutex<BTreeMap<String, Arc<Bucket>>>,
+    /// By URL, and by whether they have the source's settings.
+    buckets: Mutex<BTreeMap<(String, bool), Arc<Bucket>>>,
     cache: Mutex<LruCache<ObjectRef, Bytes>>,
 }
 
@@ -103,12 +109,14 @@ impl Store {
             shared: Arc::new(shared),
             is_writable: true,
             uses_cache: true,
+            retries: false,
         }
     }
 
-    /// Returns a read-only store at `url`, with the same credentials.
+    /// Returns a read-only store at `url`, with the settings for inherited objects.
     pub fn reading(&self, url: &str) -> Self {
-        let mut config = self.shared.config.clone();
+        let own = &self.shared.config;
+        let mut config = own.source.as_deref().unwrap_or(own).clone();
         config.url = Some(url.trim_end_matches('/').to_owned());
         let store = Self::new(
             &config,
@@ -126,6 +134,34 @@ impl Store {
         Self {
             uses_cache: false,
             ..self.clone()
+        }
+    }
+
+    /// Returns a handle whose reads outlast throttling and short outages, for work that would
+    /// otherwise have to start again.
+    pub fn with_retries(&self) -> Self {
+        Self {
+            retries: true,
+            ..self.clone()
+        }
+    }
+
+    /// Repeats `attempt` after transient failures, if this handle [retries](Self::with_retries).
+    pub async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T> {
+        let clock = &self.shared.clock;
+        let deadline = clock.now().monotonic + RETRY_TIMEOUT;
+        let mut backoff = Backoff::new(RETRY_BACKOFF.0, RETRY_BACKOFF.1);
+        loop {
+            match attempt().await {
+                Err(error)
+                    if self.retries && error.is_transient() && clock.now().monotonic < deadline => {
+                }
+                result => return result,
+            }
+            clock.sleep(backoff.next_wait(clock.random())).await;
         }
     }
 
@@ -228,20 +264,28 @@ impl Store {
 
     pub async fn size(&self, key: &str) -> Result<u64> {
         let bucket = self.bucket(key)?;
-        let request = bucket.request(Operation::Head, key, |objects, path| async move {
-            match objects.head(&path).await {
-                // A response to HEAD has no body, so only GET can tell a missing object from a
-                // missing bucket.
-                Err(Error::NotFound { .. }) => Ok(objects.get(&path).await?.meta),
-                result => result,
-            }
-        });
-        Ok(request.await?.size)
+        let request = || {
+            bucket.request(Operation::Head, key, |objects, path| async move {
+                match objects.head(&path).await {
+                    // A response to HEAD has no body, so only GET can tell a missing object from a
+                    // missing bucket.
+                    Err(Error::NotFound { .. }) => Ok(objects.get(&path).await?.meta),
+                    result => result,
+                }
+            })
+        };
+        Ok(self.retry(request).await?.size)
     }
 
     /// Checks that an object exists and has the right size, without reading it.
     pub async fn check(&self, object: &ObjectRef) -> Result<()> {
-        let size = self.size(&object.key).await?;
+        self.check_listed(object, Some(self.size(&object.key).await?))
+    }
+
+    /// Like [`Self::check`], given the object's size in a listing.
+    pub fn check_listed(&self, object: &ObjectRef, size: Option<u64>) -> Result<()> {
+        let absent = || self.error(&object.key, ErrorKind::Missing.because(failure::ABSENT));
+        let size = size.ok_or_else(absent)?;
         if size != object.size {
             let detail = format!("it has {size} bytes instead of {}", object.size);
             return Err(self.damaged(&object.key, detail));
@@ -255,7 +299,11 @@ impl Store {
         Box::pin(try_stream! {
             let mut listing = None;
             loop {
-                let (page, rest) = store.list_page(&directory, listing).await?;
+                // A listing that has failed midway cannot continue.
+                let (page, rest) = match listing {
+                    None => store.retry(|| store.list_page(&directory, None)).await?,
+                    begun => store.list_page(&directory, begun).await?,
+                };
                 let is_last = page.len() < LIST_PAGE;
                 for object in page {
                     yield Listed { key: object.location.into(), size: object.size };
@@ -347,11 +395,12 @@ impl Store {
         let mut parts: Vec<Bytes> = Vec::new();
         for Range { start, end } in pieces(range) {
             let size = (end - start) as usize;
-            let request =
+            let request = || {
                 bucket.transfer(Operation::Get, key, size, move |objects, path| async move {
                     objects.get_range(&path, start..end).await
-                });
-            let part = request.await?;
+                })
+            };
+            let part = self.retry(request).await?;
             self.shared.counters.add_read(part.len());
             if part.len() != size {
                 return Err(self.damaged(key, failure::TRUNCATED));
@@ -443,7 +492,15 @@ impl Store {
         let locations = self.shared.locations.lock();
         let mut sources = locations.sources.iter();
         let source = sources.find(|(prefix, _)| is_inherited && is_within(key, prefix));
-        self.bucket_at(source.map(|(_, url)| url.as_str()).or(self.url()))
+        let Some((_, url)) = source else {
+            return self.bucket_at(self.url(), None);
+        };
+        let is_copy = |own: &String| url.ends_with(&format!("/{own}/inherited"));
+        let settings = self.shared.config.source.as_deref();
+        let settings = settings.filter(|_| !locations.prefix.as_ref().is_some_and(is_copy));
+        let moved = settings.and_then(|source| source.url.as_deref());
+        let url = moved.map_or_else(|| url.clone(), |root| relocated(url, root));
+        self.bucket_at(Some(&url), settings)
     }
 
     /// The bucket in which `key` is written or deleted.
@@ -452,28 +509,40 @@ impl Store {
             let cause = ErrorKind::Invalid.because("it is outside this cluster's own prefix");
             return Err(self.error(key, cause));
         }
-        self.bucket_at(self.url())
+        self.bucket_at(self.url(), None)
     }
 
-    fn bucket_at(&self, url: Option<&str>) -> Result<Arc<Bucket>> {
+    fn bucket_at(&self, url: Option<&str>, source: Option<&ArchiveConfig>) -> Result<Arc<Bucket>> {
         let cause = || ErrorKind::NotConfigured.because("archive.url is not set on this node");
         let url = url.ok_or_else(|| cause().at("the archive"))?;
         let shared = &self.shared;
         let mut buckets = shared.buckets.lock();
-        let bucket = buckets.entry(url.to_owned()).or_insert_with(|| {
-            let counters = Arc::clone(&shared.counters);
-            Arc::new(Bucket::new(
-                url,
-                &shared.config,
-                shared.memory.clone(),
-                counters,
-            ))
-        });
+        let bucket = buckets
+            .entry((url.to_owned(), source.is_some()))
+            .or_insert_with(|| {
+                let counters = Arc::clone(&shared.counters);
+                Arc::new(Bucket::new(
+                    url,
+                    source.unwrap_or(&shared.config),
+                    shared.memory.clone(),
+                    counters,
+                ))
+            });
         Ok(Arc::clone(bucket))
     }
 }
 
 type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
+
+/// Returns where a source is once its archive has moved to `root`. An earlier cluster's copies lie
+/// below `CLUSTER_ID/QUORUM_ID/inherited` in that archive.
+fn relocated(url: &str, root: &str) -> String {
+    let copies = url.rmatch_indices('/').nth(2);
+    match copies.filter(|_| url.ends_with("/inherited")) {
+        Some((at, _)) => format!("{root}{}", &url[at..]),
+        None => root.to_owned(),
+    }
+}
 
 /// Splits a range into those of single requests.
 pub(crate) fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {

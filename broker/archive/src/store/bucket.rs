@@ -4,6 +4,7 @@
 //! threads and buffers, none of which the rest of the node needs.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -45,7 +46,10 @@ pub struct Bucket {
     url: String,
     config: ArchiveConfig,
     memory: Option<Memory>,
-    client: OnceCell<Client>,
+    /// One client without checksum headers, and one with them.
+    clients: [OnceCell<Client>; 2],
+    /// Object Lock demands those headers, and some compatible servers refuse them.
+    sends_checksums: AtomicBool,
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
     pub counters: Arc<Counters>,
@@ -62,7 +66,8 @@ impl Bucket {
             url: url.trim_end_matches('/').to_owned(),
             config: config.clone(),
             memory,
-            client: OnceCell::new(),
+            clients: Default::default(),
+            sends_checksums: AtomicBool::new(true),
             reads: Arc::new(Semaphore::new(PARALLEL_READS)),
             writes: Arc::new(Semaphore::new(PARALLEL_WRITES)),
             counters,
@@ -77,6 +82,11 @@ impl Bucket {
     pub fn directory(&self) -> Option<&std::path::Path> {
         let path = std::path::Path::new(self.url.strip_prefix("file://")?);
         (path.is_absolute() && self.memory.is_none()).then_some(path)
+    }
+
+    /// Whether the next upload has a checksum header. This changes whenever one is refused.
+    pub fn sends_checksums(&self) -> bool {
+        self.sends_checksums.load(Ordering::Relaxed)
     }
 
     /// Runs `call`. A request that timed out or was dropped may still take effect.
@@ -108,10 +118,15 @@ impl Bucket {
         let (this, path) = (Arc::clone(self), Path::parse(key));
         let work: BoxFuture<'static, Result<T, Cause>> = Box::pin(async move {
             let path = path.map_err(|error| ErrorKind::Invalid.because(error.to_string()))?;
-            let objects = this.open().await?;
-            call(objects, path)
-                .await
-                .map_err(|error| failure::of_request(operation, &error))
+            let sends_checksums = this.sends_checksums();
+            let objects = this.open(sends_checksums).await?;
+            call(objects, path).await.map_err(|error| {
+                let may_differ = operation == Operation::Put && this.config.endpoint.is_some();
+                if may_differ && failure::may_concern_checksums(&error) {
+                    (this.sends_checksums).store(!sends_checksums, Ordering::Relaxed);
+                }
+                failure::of_request(operation, &error)
+            })
         });
         let deadline = match size > s3::LARGE_BYTES {
             true => s3::TRANSFER_TIMEOUT,
@@ -154,11 +169,12 @@ impl Bucket {
         failure::joined(task.await)
     }
 
-    async fn open(&self) -> Result<Objects, Cause> {
+    async fn open(&self, sends_checksums: bool) -> Result<Objects, Cause> {
         if let Some(root) = self.directory() {
             directory::check(root).await?;
         }
-        let client = self.client.get_or_try_init(|| async { self.connect() });
+        let client = &self.clients[usize::from(sends_checksums)];
+        let client = client.get_or_try_init(|| async { self.connect(sends_checksums) });
         let (objects, login) = client.await?;
         // The request would log in by itself, but a failure would then look like the store's.
         if let Some(login) = login {
@@ -170,13 +186,14 @@ impl Bucket {
         Ok(Arc::clone(objects))
     }
 
-    fn connect(&self) -> Result<Client, Cause> {
+    fn connect(&self, sends_checksums: bool) -> Result<Client, Cause> {
         if let Some(memory) = &self.memory {
             Ok((memory.open(&self.url), None))
         } else if let Some(root) = self.directory() {
             Ok((directory::open(root)?, None))
         } else if let Some(address) = self.url.strip_prefix("s3://") {
-            s3::open(address, &self.config).map(|(objects, login)| (objects, Some(login)))
+            s3::open(address, &self.config, sends_checksums)
+                .map(|(objects, login)| (objects, Some(login)))
         } else {
             Err(ErrorKind::NotConfigured.because("expected s3://BUCKET/PATH or file:///PATH"))
         }

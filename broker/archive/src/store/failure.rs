@@ -15,7 +15,7 @@ use super::stats::Operation;
 use crate::error::{Cause, ErrorKind};
 
 pub const TRUNCATED: &str = "it is shorter than when it was written";
-const ABSENT: &str = "the store has no such object";
+pub const ABSENT: &str = "the store has no such object";
 const MISDIRECTED: &str = "check archive.region and archive.endpoint";
 
 pub fn timed_out() -> Cause {
@@ -44,6 +44,15 @@ pub fn of_request(operation: Operation, error: &(dyn Error + 'static)) -> Cause 
         (_, Some((status, code))) => classify_response(status, code),
         (_, None) => classify(error),
     }
+}
+
+/// Whether the store may have refused a request for having a checksum header, or for lacking one.
+/// Servers do not agree on a code for either.
+pub fn may_concern_checksums(error: &(dyn Error + 'static)) -> bool {
+    response(error).is_some_and(|(status, code)| {
+        let kind = classify_response(status, code).kind;
+        matches!(status, 400 | 501) && (code.is_empty() || kind == ErrorKind::Unavailable)
+    })
 }
 
 /// Classifies an error that has no HTTP status.

@@ -48,6 +48,7 @@ const METADATA_ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
 pub fn open(
     address: &str,
     config: &ArchiveConfig,
+    sends_checksums: bool,
 ) -> Result<(Arc<dyn ObjectStore>, AwsCredentialProvider), Cause> {
     let (bucket, path) = address.split_once('/').unwrap_or((address, ""));
     let variable = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
@@ -67,12 +68,12 @@ pub fn open(
     }
     builder = match &config.endpoint {
         Some(endpoint) => builder.with_endpoint(endpoint),
-        // Amazon's certificates do not cover bucket names with dots. Its buckets with Object Lock
-        // require a checksum header, which not every compatible server accepts.
-        None => builder
-            .with_virtual_hosted_style_request(!bucket.contains('.'))
-            .with_checksum_algorithm(Checksum::SHA256),
+        // Amazon's certificates do not cover bucket names with dots.
+        None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
     };
+    if sends_checksums {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     if let Some(region) = &config.region {
         builder = builder.with_region(region);
     }

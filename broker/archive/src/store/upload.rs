@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use kuorum_metadata::archive::ObjectRef;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -93,17 +93,28 @@ impl Upload {
         let Section { size, crc } = self.written();
         // Completing an upload can take S3 minutes, and in a directory it syncs every part.
         let (bucket, key, total) = (&self.bucket, &self.key, size as usize);
-        let request = bucket.transfer(Operation::Put, key, total, |objects, path| async move {
-            let Some(mut multipart) = multipart else {
-                return objects.put(&path, buffer.into()).await;
+        if let Some(mut multipart) = multipart {
+            let request = bucket.transfer(Operation::Put, key, total, |_, _| async move {
+                let result = multipart.complete().await;
+                if result.is_err() {
+                    let _ = multipart.abort().await;
+                }
+                result
+            });
+            request.await?;
+        } else {
+            let payload = PutPayload::from(buffer);
+            let put = |payload| {
+                bucket.transfer(Operation::Put, key, total, |objects, path| async move {
+                    objects.put(&path, payload).await
+                })
             };
-            let result = multipart.complete().await;
-            if result.is_err() {
-                let _ = multipart.abort().await;
-            }
-            result
-        });
-        request.await?;
+            let sent_checksum = bucket.sends_checksums();
+            match put(payload.clone()).await {
+                Err(_) if bucket.sends_checksums() != sent_checksum => put(payload).await?,
+                result => result?,
+            };
+        }
         self.bucket.counters.add_written(size);
         Ok(ObjectRef {
             key: mem::take(&mut self.key),

@@ -90,6 +90,7 @@ async fn write_tail(store: &Store, end: i64, value_size: usize) -> TailRange {
 
 fn point(taken_at: i64, sequence: u64) -> Point {
     let partition = PointPartition {
+        as_of: None,
         index: 0,
         start: Offset(3),
         end: Offset(3),

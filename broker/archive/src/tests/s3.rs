@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use futures_util::future::join_all;
 use kuorum_metadata::config_def::ArchiveCredentials;
 use tokio::net::TcpListener;
@@ -14,6 +14,7 @@ const KEY_ID: &str = "TESTKEYID";
 const SECRET: &str = "test-secret";
 
 /// Answers each request with `respond("METHOD QUERY")`, and reports that text and the body's size.
+/// `respond` also gets the word `checksum` if the request has such a header.
 async fn serve(
     respond: impl Fn(&str) -> (u16, String) + Clone + Send + Sync + 'static,
 ) -> (Store, Receiver<(String, usize)>) {
@@ -28,9 +29,12 @@ async fn serve(
         ..ArchiveConfig::default()
     };
     let (sender, received) = channel(100);
-    let handler = move |method: Method, uri: Uri, body: Bytes| async move {
+    let handler = move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| async move {
         let request = format!("{method} {}", uri.query().unwrap_or_default());
-        let (status, text) = respond(&request);
+        let (status, text) = match headers.contains_key("x-amz-checksum-sha256") {
+            true => respond(&format!("{request} checksum")),
+            false => respond(&request),
+        };
         let _ = sender.try_send((request, body.len()));
         (
             StatusCode::from_u16(status).unwrap(),
@@ -156,4 +160,21 @@ async fn parts_have_equal_sizes_and_a_failed_or_dropped_upload_is_aborted() {
     upload.write(&bytes).await.unwrap();
     drop(upload);
     assert_eq!(parts_until_abort().await[0], 8 * MIB);
+}
+
+#[tokio::test]
+async fn checksums_are_sent_unless_the_store_refuses_them() {
+    // Whether the store demands the header or refuses it, and the requests for two objects.
+    for (demands, requests) in [(true, 2), (false, 3)] {
+        let (store, received) = serve(move |request| match request.ends_with("checksum") {
+            has_header if has_header == demands => (200, String::new()),
+            _ => (400, "<Error><Code>InvalidRequest</Code></Error>".to_owned()),
+        })
+        .await;
+        for _ in 0..2 {
+            let key = store.new_key(Name::Tail(BrokerId(1))).unwrap();
+            store.put(&key, "x".into()).await.unwrap();
+        }
+        assert_eq!(received.len(), requests, "{demands}");
+    }
 }
