@@ -40,6 +40,7 @@ mod job;
 mod journal;
 mod mirror;
 mod outcome_check;
+mod prefix;
 pub(crate) mod producers;
 mod read;
 pub(crate) mod read_plan;
@@ -58,6 +59,7 @@ pub use flush::RecoveryPoint;
 pub use job::FileJob;
 use journal::Journaled;
 pub use outcome_check::OutcomeCheck;
+pub use prefix::Prefix;
 use producers::Producers;
 pub use split::{Split, SplitTail};
 

@@ -122,7 +122,7 @@ impl Producers {
     }
 
     /// Makes a snapshot due at once, even if the log has not grown.
-    fn require_snapshot(&mut self) {
+    pub(super) fn require_snapshot(&mut self) {
         (self.snapshot_at, self.due_at) = (None, Some(Monotonic::default()));
     }
 

@@ -1,0 +1,136 @@
+//! Extends a log backwards with earlier batches, which are first collected in a log of their own.
+//!
+//! Invariant: the log start is lowered last. Recovery deletes the files below it, so a crash leaves
+//! the log with all of the earlier batches or none.
+
+use std::io;
+use std::ops::Range;
+
+use kuorum_protocol::{LeaderEpoch, Now, Offset};
+
+use super::{CheckpointedState, Log};
+use crate::config::LogConfig;
+use crate::disk::dir::{Dir, DirFile};
+use crate::error::{AppendError, LogError, ignore_missing};
+use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::parse_name;
+
+/// The batches that precede a log. Its directory must be on that log's file system.
+#[derive(Debug)]
+pub struct Prefix<D: Dir> {
+    log: Log<D>,
+    until: Offset,
+}
+
+impl<D: Dir> Prefix<D> {
+    /// Opens the prefix for `offsets`. It keeps what an earlier attempt left in `dir`, if that fits.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn open(
+        dir: D,
+        config: LogConfig,
+        offsets: Range<Offset>,
+        now: Now,
+    ) -> Result<Self, LogError> {
+        let (mut log, _) = Log::open(dir, config, CheckpointedState::default(), now)?;
+        let fits = log.start_offset() <= offsets.start
+            && (offsets.start..=offsets.end).contains(&log.end_offset())
+            && log.damaged_at().is_none();
+        if !fits {
+            log.reset_to(offsets.start)?;
+        }
+        let until = offsets.end;
+        Ok(Self { log, until })
+    }
+
+    /// Returns the offset of the next batch that is needed.
+    pub fn end_offset(&self) -> Offset {
+        self.log.end_offset()
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.log.size_bytes()
+    }
+
+    /// Appends those of the archived `records` that are needed.
+    ///
+    /// # Errors
+    /// As [`Log::append_archived`].
+    pub fn append(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
+        let any_epoch = LeaderEpoch(i32::MAX);
+        (self.log).append_archived(records, self.until, any_epoch, now)?;
+        // One large sync at the end would delay those of all other logs on the disk.
+        let synced = self.log.segments.active().log.sync_data();
+        synced.map_err(|cause| AppendError::Storage(self.log.fail("flush", cause)))
+    }
+
+    /// Makes the files durable, so that [`Log::prepend`] has little to wait for.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn seal(&mut self) -> Result<(), LogError> {
+        self.log.finish_jobs()?;
+        let closed = self.log.try_close();
+        closed.map_err(|cause| self.log.fail("close", cause).into())
+    }
+}
+
+impl<D: Dir> Log<D> {
+    /// Returns the offset at which a [`Prefix`] of this log must end.
+    pub fn first_segment_offset(&self) -> Offset {
+        let first = self.segments.iter().next();
+        first.map_or(self.start.at, |segment| segment.base)
+    }
+
+    /// Durably puts `prefix` before the first segment, and lowers the log start to `start`. Returns
+    /// `false` if the prefix does not lead from `start` to that segment.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn prepend(&mut self, mut prefix: Prefix<D>, start: Offset) -> Result<bool, LogError> {
+        self.finish_jobs()?;
+        let until = self.first_segment_offset();
+        let fits = (prefix.log.start_offset()..until).contains(&start)
+            && prefix.end_offset() == until
+            && self.aborted.bases().iter().all(|base| *base >= until);
+        if fits {
+            prefix.seal()?;
+            let linked = self.link_prefix(prefix.log, start, until);
+            linked.map_err(|cause| self.fail("prepend", cause))?;
+        }
+        Ok(fits)
+    }
+
+    fn link_prefix(&mut self, mut prefix: Self, start: Offset, until: Offset) -> io::Result<()> {
+        for entry in prefix.dir.list()? {
+            if parse_name(&entry.name).is_some_and(|(base, _)| base < until) {
+                ignore_missing(self.dir.remove(&entry.name))?;
+                prefix.dir.link(&entry.name, &self.dir, &entry.name)?;
+            }
+        }
+        self.dir.sync()?;
+        let mut segments = Vec::new();
+        for segment in prefix.segments.replace(0, prefix.segments.len(), []) {
+            if segment.base < until {
+                segments.push(segment.renamed(&self.dir)?);
+            }
+        }
+        let entries = prefix.aborted.extents(Offset::ZERO, Offset(i64::MAX));
+        let files = (prefix.aborted.bases().into_iter())
+            .zip(entries.iter().map(|entries| entries.to_vec()));
+        let aborted = AbortedIndex::open(&self.dir, files, self.aborted.has_checksums)?;
+        self.epochs.merge(prefix.epochs.known());
+        self.epochs.write(&self.dir)?;
+        self.start.settle(&self.dir, start, false)?;
+        self.epochs.truncate_from_start(start);
+        self.segments.replace(0, 0, segments);
+        self.aborted.replace_below(until, aborted);
+        // The newest snapshot does not list the new transaction indexes.
+        self.producers.require_snapshot();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
