@@ -139,7 +139,10 @@ impl ArchiveView {
         let wants_tiering = settings.uploads && settings.tiering;
         if !remote.tiered {
             // An earlier leader may have archived less than this one holds.
-            return match settings.excluded || (wants_tiering && start < remote.start) {
+            let is_short = start < remote.start;
+            // Chunks keep values that compaction has erased since, and tiering would serve them.
+            let is_outdated = remote.manifest.is_some() && self.cleaned > start;
+            return match settings.excluded || (wants_tiering && (is_short || is_outdated)) {
                 true => remove,
                 false => wants_tiering.then(|| commit(true, start)),
             };
