@@ -128,6 +128,10 @@ async fn advance(
             let paused = transactions.resume_commits();
             (Some(Phase::Resumed(cut)), StepReply::Resumed(paused))
         }
+        (Some(Phase::Resumed(cut)), Step::CheckUnused { topics }) => {
+            let unused = transactions.without_topics(&topics);
+            (Some(Phase::Resumed(cut)), StepReply::Unused(unused))
+        }
         (
             Some(Phase::Resumed(cut)),
             Step::Upload {

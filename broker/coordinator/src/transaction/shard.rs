@@ -120,6 +120,8 @@ pub struct Shard<T> {
     paused_until: Option<Monotonic>,
     /// The topics that no further transaction may include, and until when.
     closed_topics: BTreeMap<String, Monotonic>,
+    /// The topics of all transactions in the log, including those that have ended.
+    used_topics: BTreeSet<String>,
 }
 
 impl<T> Shard<T> {
@@ -136,6 +138,7 @@ impl<T> Shard<T> {
             unrecorded: BTreeMap::new(),
             paused_until: None,
             closed_topics: BTreeMap::new(),
+            used_topics: BTreeSet::new(),
         }
     }
 
@@ -235,7 +238,8 @@ impl<T> Shard<T> {
             // Not expected: strings decoded from a request always fit.
             return refuse(then, ErrorCode::InvalidRequest, fx);
         };
-        for (id, _) in &changes {
+        for (id, next) in &changes {
+            next.iter().for_each(|next| self.note_topics(next));
             let entry = self.ids.entry(id.clone()).or_default();
             entry.is_being_written = true;
         }
@@ -519,6 +523,7 @@ impl<T> Machine for Shard<T> {
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, _: Now) -> Result<(), WireError> {
         match records::decode(key, value)? {
             Some((id, Some(known))) => {
+                self.note_topics(&known);
                 self.ids.entry(id).or_default().known = Some(known);
             }
             Some((id, None)) => {

@@ -28,6 +28,18 @@ impl Coordinators<Transactions> {
         shards.iter().map(|it| (it.index(), it.epoch())).collect()
     }
 
+    /// Returns the shards that have coordinated no transaction in any of `topics`.
+    pub fn without_topics(&self, topics: &BTreeSet<String>) -> Vec<(PartitionIndex, LeaderEpoch)> {
+        let mut shards = self.all();
+        shards.retain(|led| {
+            led.act(|shard, _, _| topics.iter().any(|topic| shard.has_used(topic))) == Ok(false)
+        });
+        shards
+            .iter()
+            .map(|led| (led.index(), led.epoch()))
+            .collect()
+    }
+
     /// Waits until the commits that are in progress have replicated their markers in all topics
     /// but the `excluded` ones.
     ///

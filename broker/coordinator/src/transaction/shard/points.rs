@@ -66,6 +66,19 @@ impl<T> Shard<T> {
         Some(&next.partitions)
     }
 
+    /// Whether a transaction that this coordinator's log still knows has included `topic`.
+    pub fn has_used(&self, topic: &str) -> bool {
+        self.used_topics.contains(topic)
+    }
+
+    pub(super) fn note_topics(&mut self, transaction: &Transaction) {
+        for topic in transaction.partitions.keys() {
+            if !self.has_used(topic) {
+                self.used_topics.insert(topic.clone());
+            }
+        }
+    }
+
     fn being_written(&self) -> impl Iterator<Item = (&str, &Transaction)> {
         let changes = self.pending.iter().flat_map(|write| &write.changes);
         changes.filter_map(|(id, next)| Some((id.as_str(), next.as_ref()?)))
