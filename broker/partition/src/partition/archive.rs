@@ -137,6 +137,11 @@ impl<D: Dir, T> Partition<D, T> {
         self.remote_log().is_some_and(|it| it.tiered)
     }
 
+    /// Whether the topic has `remote.storage.enable`.
+    pub(super) fn wants_tiering(&self) -> bool {
+        (self.archive.as_ref()).is_some_and(|state| state.settings.tiering)
+    }
+
     /// Whether the partition's leader uploads chunks.
     #[must_use]
     pub fn is_archived(&self) -> bool {

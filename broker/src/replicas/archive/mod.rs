@@ -10,6 +10,7 @@ mod loading;
 pub(crate) mod local;
 mod local_retention;
 pub mod reader;
+mod refill;
 mod rejoin;
 pub(super) mod repair;
 mod schedule;
@@ -36,6 +37,7 @@ use crate::cluster::{ClusterServices, ControllerClient, Membership, MetadataCach
 use crate::config::BrokerConfig;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
+use crate::replicas::throttle::RateLimit;
 
 /// A failing store affects every partition, so problems beyond this many are not logged.
 const LOGGED_PROBLEMS: usize = 32;
@@ -100,6 +102,7 @@ impl Archive {
                 "restore completion",
                 loading::finish_restores(this()).boxed(),
             ),
+            ("refills", refill::run(this()).boxed()),
             ("local retention", local_retention::run(this()).boxed()),
         ];
         for (name, task) in tasks {
@@ -114,7 +117,9 @@ impl Archive {
         let mut changes = self.metadata.subscribe();
         let is_used = || {
             let image = self.metadata.image();
-            image.archive_url().is_some() || image.remote_logs().next().is_some()
+            image.archive_url().is_some()
+                || image.remote_logs().next().is_some()
+                || image.pending_restores().next().is_some()
         };
         while !is_used() && changes.changed().await.is_ok() {}
     }
@@ -166,6 +171,20 @@ impl Archive {
             since: since.unwrap_or_else(|| self.clock.wall()),
         };
         problems.insert(key, problem);
+    }
+
+    /// Waits until `limit` admits `bytes`. Its rate is the setting `name`, which is `file` unless it
+    /// was changed at run time.
+    async fn throttle(&self, limit: &RateLimit, name: &str, file: u64, bytes: usize) {
+        loop {
+            let rate = (self.metadata.image()).live_number(self.config.node_id, name, file);
+            limit.set(i64::try_from(rate).unwrap_or(i64::MAX));
+            let now = self.clock.now().monotonic;
+            match limit.admit(now) {
+                Ok(()) => return limit.charge(bytes, now),
+                Err(wait) => self.clock.sleep(wait).await,
+            }
+        }
     }
 
     fn freshness(&self) -> Freshness {

@@ -47,7 +47,7 @@ const LOSS_SHOWN: Duration = Duration::from_secs(3600);
 const UNREAD_ENTRIES: u64 = 4096;
 /// How many of those are searched at a time, so that they leave the cache to consumers.
 const UNREAD_SEARCHES: usize = 8;
-const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+pub(super) const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const ACTIVITY: &str = "read";
 
 /// A partition, a committed offset and the local start.

@@ -299,19 +299,9 @@ impl Job<'_> {
 
     async fn throttle(&self, bytes: usize) {
         let (archive, config) = (self.archive, &self.archive.config);
-        loop {
-            let rate = archive.metadata.image().live_number(
-                config.node_id,
-                "remote.log.manager.copy.max.bytes.per.second",
-                config.remote_log_manager_copy_max_bytes_per_second,
-            );
-            self.limit.set(i64::try_from(rate).unwrap_or(i64::MAX));
-            let now = archive.clock.now().monotonic;
-            match self.limit.admit(now) {
-                Ok(()) => return self.limit.charge(bytes, now),
-                Err(wait) => archive.clock.sleep(wait).await,
-            }
-        }
+        let name = "remote.log.manager.copy.max.bytes.per.second";
+        let file = config.remote_log_manager_copy_max_bytes_per_second;
+        archive.throttle(self.limit, name, file, bytes).await;
     }
 }
 

@@ -1,0 +1,60 @@
+//! Gives a restored replica the older records that only the archive has.
+//!
+//! Invariant: the replica serves and replicates throughout. The partition stops being tiered only
+//! once every replica has reported a log that begins at the log start.
+
+use std::ops::Range;
+
+use kuorum_metadata::archive::RemoteLog;
+use kuorum_protocol::Offset;
+use kuorum_storage::log::Prefix;
+use kuorum_storage::{Dir, LogConfig};
+
+use super::{Effects, Partition, Role};
+
+/// The records that a replica lacks before its first segment.
+#[derive(Clone, Debug)]
+pub struct Refill {
+    pub offsets: Range<Offset>,
+    pub remote: RemoteLog,
+    pub config: LogConfig,
+}
+
+impl Refill {
+    /// Prorates the size of the chunks, because the replica has the records of the later ones.
+    #[must_use]
+    pub fn estimated_bytes(&self) -> u64 {
+        let count = |end: Offset| u128::from(end.0.abs_diff(self.remote.start.0));
+        let bytes = u128::from(self.remote.bytes) * count(self.offsets.end);
+        (bytes / count(self.remote.end)) as u64
+    }
+}
+
+impl<D: Dir, T> Partition<D, T> {
+    /// Returns what to download, unless the topic's settings leave it to the archive.
+    #[must_use]
+    pub fn plan_refill(&self) -> Option<Refill> {
+        let remote = self.remote_log().filter(|log| log.has_remote_records())?;
+        let offsets = remote.start..self.log.first_segment_offset();
+        let is_sound = !matches!(self.role, Role::Failed(_))
+            && !self.is_loading()
+            && !self.is_restoring()
+            && self.log.damaged_at().is_none();
+        let is_due = is_sound && !self.wants_tiering() && !offsets.is_empty();
+        (is_due && offsets.end <= remote.end).then(|| Refill {
+            offsets,
+            remote: remote.clone(),
+            config: self.log.config().clone(),
+        })
+    }
+
+    /// Puts the downloaded records before the log. Returns `false` if they no longer fit. Blocks on
+    /// the disk.
+    pub fn finish_refill(&mut self, prefix: Prefix<D>, fx: &mut Effects<T>) -> bool {
+        let Some(refill) = self.plan_refill() else {
+            return false;
+        };
+        let prepended = self.log.prepend(prefix, refill.offsets.start);
+        (prepended.map_err(|error| self.log_failed(error, fx))).unwrap_or(false)
+    }
+}
