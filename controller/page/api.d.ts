@@ -91,6 +91,7 @@ declare namespace Api {
     newest_point_age_ms?: number | null
     prefix?: string | null
     ready: boolean
+    refilling_partitions?: number
     retention_ms: number
     sources: Array<ArchiveSource>
     tiered_partitions: number
@@ -537,6 +538,17 @@ declare namespace Api {
     records?: number | null
     summary: string
   }
+  type LostPartitionsPlan = {
+    as_of: number
+    point: string
+    topics: Array<RestoredTopic>
+    warnings: Array<string>
+  }
+  type LostPartitionsRequest = {
+    allow_missing?: boolean
+    dry_run?: boolean
+    point?: string | null
+  }
   type MatrixTopic = {
     internal: boolean
     isr: Array<Array<number>>
@@ -967,6 +979,7 @@ declare namespace Api {
   type RecoveryRequest = {
     allow_missing?: boolean
     confirm?: string | null
+    rehearsal?: boolean
     topic_ids?: Array<string>
     without_brokers?: Array<number>
   }
@@ -1247,6 +1260,7 @@ declare namespace Api {
     dry_run?: boolean
     keep_existing_as?: string | null
     point?: string | null
+    rehearsal?: boolean
     replace?: string | null
   }
   type TopicSize = {
@@ -1341,6 +1355,7 @@ declare namespace Api {
   }
   type VerifyArchive = {
     point?: string | null
+    topic?: string | null
   }
   type VerifyMirror = {
     page_token?: string | null

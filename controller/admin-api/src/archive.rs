@@ -25,6 +25,9 @@ pub struct ArchiveStatus {
     pub tiered_partitions: u64,
     /// The archives of the clusters that this one was restored from.
     pub sources: Vec<ArchiveSource>,
+    /// The restored partitions whose replicas still lack older records.
+    #[serde(default)]
+    pub refilling_partitions: u64,
     /// The latest verification, without the texts of its problems.
     pub verification: Option<ArchiveJob>,
     /// The part of the cluster's health that concerns the archive.
@@ -68,6 +71,9 @@ pub struct VerifyArchive {
     /// The id of a restore point. Defaults to the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
+    /// The only topic to verify.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
 }
 
 /// A verification or a copy. It has succeeded if it has finished without problems.

@@ -109,7 +109,8 @@ pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
 };
 pub use restore::{
-    RestoreProgress, RestoredPartition, RestoredTopic, TopicRestorePlan, TopicRestoreRequest,
+    DeleteTopicQuery, LostPartitionsPlan, LostPartitionsRequest, RestoreProgress,
+    RestoredPartition, RestoredTopic, TopicRestorePlan, TopicRestoreRequest,
 };
 pub use salvage::{
     ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageEpoch, SalvageHeader,

@@ -1,7 +1,7 @@
 //! Restoring a topic from the archive, and the progress of restores.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// A request to restore a topic from a restore point.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -19,7 +19,43 @@ pub struct TopicRestoreRequest {
     pub keep_existing_as: Option<String>,
     /// Whether to restore the topic although objects are missing from the archive.
     pub allow_missing: bool,
+    /// Whether the older records stay only in the archive, instead of returning to the replicas.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rehearsal: bool,
     pub dry_run: bool,
+}
+
+/// A request to restore the partitions whose replicas have all lost their logs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct LostPartitionsRequest {
+    /// The id of a restore point. Defaults to the newest.
+    pub point: Option<String>,
+    /// Whether to go on although objects are missing from the archive.
+    pub allow_missing: bool,
+    pub dry_run: bool,
+}
+
+/// What a restore of lost partitions does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LostPartitionsPlan {
+    /// The id of the restore point.
+    pub point: String,
+    /// The time of the restore point, in epoch milliseconds.
+    pub as_of: i64,
+    /// The topics, each with only its lost partitions.
+    pub topics: Vec<RestoredTopic>,
+    pub warnings: Vec<String>,
+}
+
+/// The parameters of a topic's deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DeleteTopicQuery {
+    /// Whether to keep an archived topic if no restore point can be taken of all its records.
+    #[serde(default)]
+    pub require_point: bool,
 }
 
 /// What a restore of a topic does.

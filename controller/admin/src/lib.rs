@@ -278,6 +278,7 @@ paths! {
     post "/archive/verify" archive::verify, Cluster(Alter), NoChange;
     get "/archive/copy" archive::latest_copy, Cluster(Alter);
     post "/archive/copy" archive::copy, Cluster(Alter), Changes(objects::cluster);
+    post "/archive/restore-lost" restore::lost, Cluster(Alter), ChangesOrDryRun(objects::cluster);
     get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
     get "/salvage/{id}" salvage::get, Salvage(Describe);
     delete "/salvage/{id}" salvage::delete, Salvage(Delete), Changes(objects::salvage);

@@ -3,20 +3,17 @@
 //! Invariant: an object counts as missing only if the store says so. Any other failure is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_archive::{ArchiveError, Entry, Point, PointRef, PointTopic, Store};
 use kuorum_metadata::archive::{ObjectRef, PendingRestore};
+use kuorum_protocol::Timestamp;
 use kuorum_protocol::record::batches;
 use kuorum_rules::restore::{ArchivedPartition, ArchivedTopic, SourcePoint};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
 
 /// How many requests to the store run at once.
 pub(crate) const CONCURRENT_REQUESTS: usize = 32;
-/// How long to look for chunks, so that a long history does not delay a restore.
-const CHUNKS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many missing objects are named per topic.
 const MAX_NAMED: usize = 10;
 
@@ -34,12 +31,16 @@ pub(crate) async fn read(store: &Store, listed: &PointRef) -> Result<(Point, Sou
 }
 
 /// Returns what the archive holds of `topics`. It checks that objects exist, not their contents.
-pub(crate) async fn survey(store: &Store, topics: &[PointTopic]) -> Result<Vec<ArchivedTopic>> {
+pub(crate) async fn survey(
+    store: &Store,
+    topics: &[PointTopic],
+    taken_at: Timestamp,
+) -> Result<Vec<ArchivedTopic>> {
     let survey = Survey {
         store: store.uncached(),
         losses: Mutex::default(),
     };
-    let mut archived = Vec::from_iter(topics.iter().map(unchecked));
+    let mut archived = Vec::from_iter(topics.iter().map(|topic| unchecked(topic, taken_at)));
     survey.tails(topics).await?;
     let mut starts = Vec::new();
     for (position, topic) in archived.iter_mut().enumerate() {
@@ -57,21 +58,7 @@ pub(crate) async fn survey(store: &Store, topics: &[PointTopic]) -> Result<Vec<A
                 .map(|it| survey.chunks(position, it)),
         );
     }
-    // The walks end in order, so a count tells which topics were checked.
-    let (mut walks, mut checked) = (stream::iter(walks).buffered(CONCURRENT_REQUESTS), 0_usize);
-    let deadline = Instant::now() + CHUNKS_TIMEOUT;
-    while let Ok(Some(result)) = timeout_at(deadline, walks.next()).await {
-        result?;
-        checked += 1;
-    }
-    drop(walks);
-    for topic in &mut archived {
-        if checked < topic.partitions.len() {
-            let note = "not every chunk was looked for: run `kuorum archive verify` afterwards";
-            topic.notes.push(note.to_owned());
-        }
-        checked = checked.saturating_sub(topic.partitions.len());
-    }
+    run_all(walks).await?;
     for (position, losses) in survey.losses.into_inner() {
         let (missing, more) = (
             &mut archived[position].missing,
@@ -83,7 +70,7 @@ pub(crate) async fn survey(store: &Store, topics: &[PointTopic]) -> Result<Vec<A
     Ok(archived)
 }
 
-fn unchecked(topic: &PointTopic) -> ArchivedTopic {
+fn unchecked(topic: &PointTopic, taken_at: Timestamp) -> ArchivedTopic {
     let partitions = topic.partitions.iter().map(|it| ArchivedPartition {
         log: it.remote.clone(),
         pending: PendingRestore {
@@ -93,9 +80,20 @@ fn unchecked(topic: &PointTopic) -> ArchivedTopic {
         },
         ..ArchivedPartition::default()
     });
+    let older = topic.partitions.iter().filter_map(|partition| {
+        let (index, as_of) = (partition.index, partition.as_of?);
+        Some(match as_of.0 {
+            0 => format!("partition {index} had no leader, and no point has its records"),
+            _ => {
+                let seconds = taken_at.millis_since(as_of) / 1000;
+                format!("partition {index} had no leader, and is {seconds} s older than the point")
+            }
+        })
+    });
     ArchivedTopic {
         id: topic.id,
         partitions: partitions.collect(),
+        notes: older.collect(),
         ..ArchivedTopic::default()
     }
 }
@@ -149,16 +147,32 @@ impl Survey {
         if let Some(head) = manifest_of(partition)
             && let Some(manifest) = self.found(topic, self.store.manifest(head).await)?
         {
+            // A partition's chunks are in one directory for each cluster that has written some.
+            let mut listings = BTreeMap::new();
             let mut walk = manifest.walk(&self.store);
             while let Some(entry) = walk.next().await {
                 if let Some(Entry::Chunk(chunk)) = self.found(topic, entry)?
                     && chunk.end > partition.pending.start
                 {
-                    self.found(topic, self.store.check(&chunk.object).await)?;
+                    let key = &chunk.object.key;
+                    let directory = key.rsplit_once('/').map_or("", |(directory, _)| directory);
+                    if !listings.contains_key(directory) {
+                        listings.insert(directory.to_owned(), self.sizes(directory).await?);
+                    }
+                    let size = listings[directory].get(key).copied();
+                    self.found(topic, self.store.check_listed(&chunk.object, size))?;
                 }
             }
         }
         Ok(())
+    }
+
+    async fn sizes(&self, directory: &str) -> Result<BTreeMap<String, u64>> {
+        let listed = self.store.list(directory);
+        (listed
+            .map_ok(|object| (object.key, object.size))
+            .try_collect())
+        .await
     }
 }
 

@@ -5,7 +5,7 @@ import { h } from '../lib/dom.js'
 import { counted, number } from '../lib/format.js'
 import { link } from '../lib/route.js'
 import { action } from './dialog.js'
-import { field } from './fields.js'
+import { checkField, field } from './fields.js'
 import { heading, notice, tabs } from './panel.js'
 import { table } from './table.js'
 
@@ -78,8 +78,9 @@ const deleteTopic = name => ({
   verb: 'Delete topic',
   about: 'The topic and all of its records are deleted. This cannot be undone.',
   typed: name,
-  async run() {
-    await send('DELETE', path`/topics/${name}`)
+  fields: () => checkField('Delete it even if the archive cannot take a last restore point', 'without_point'),
+  async run(values) {
+    await send('DELETE', path`/topics/${name}`, undefined, values.without_point ? {} : { require_point: true })
     location.hash = '#/topics'
     return `${name} was deleted`
   },

@@ -7,12 +7,13 @@
 use kuorum_metadata::Refusal;
 use kuorum_metadata::archive::RemoteLog;
 use kuorum_metadata::image::{MetadataImage, TopicImage};
-use kuorum_metadata::record::MetadataRecord;
+use kuorum_metadata::record::{Annotation, MetadataRecord};
+use kuorum_metadata::restore::{POINT_SEQUENCE, UNSAVED_DELETION, UnsavedDeletion};
 use kuorum_metadata::rpc::archive::{
     AlterArchive, AlterArchivesReply, AlterArchivesRequest, ArchiveChange, MAX_ALTERED_PARTITIONS,
 };
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::{Decision, brokers};
 
@@ -23,6 +24,37 @@ pub fn locate(image: &MetadataImage, prefix: &str, url: Option<&str>) -> Vec<Met
         prefix: prefix.to_owned(),
         url: url.map(str::to_owned),
     }))
+}
+
+/// Records that a restore point with this `sequence` number may exist from now on.
+pub fn reserve_point(image: &MetadataImage, sequence: u64) -> Vec<MetadataRecord> {
+    let is_new = image.supports_refills() && image.point_sequence() != Some(sequence);
+    let record = || MetadataRecord::quorum_setting(POINT_SEQUENCE, sequence.to_string());
+    Vec::from_iter(is_new.then(record))
+}
+
+/// Records for the event history and for health that `topics` have no complete restore point.
+pub fn note_unsaved_deletion(
+    image: &MetadataImage,
+    topics: Vec<String>,
+    at: Timestamp,
+) -> Vec<MetadataRecord> {
+    let event = |topic: &String| {
+        MetadataRecord::Annotation(Annotation {
+            text: format!("topic {topic} was deleted without a complete restore point"),
+            at,
+            broker: None,
+            controller: None,
+            topic: Some(topic.clone()),
+        })
+    };
+    let mut records = Vec::from_iter(topics.iter().map(event));
+    if image.supports_refills() && !topics.is_empty() {
+        let text = serde_json::to_string(&UnsavedDeletion { topics, at });
+        let text = text.expect("strings and numbers serialize");
+        records.push(MetadataRecord::quorum_setting(UNSAVED_DELETION, text));
+    }
+    records
 }
 
 /// Empties a remote log that has lost objects, so that the leader uploads its records again.

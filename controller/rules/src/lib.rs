@@ -26,6 +26,7 @@ pub mod impairments;
 pub mod isr;
 pub mod leaders;
 pub mod links;
+pub mod lost_partitions;
 pub mod mirror_offsets;
 mod mirrored_topics;
 pub mod mirrors;

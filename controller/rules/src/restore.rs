@@ -12,7 +12,7 @@ use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_metadata::restore::{OffsetsRestore, TopicRestore};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
+use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::{Decision, Random, topics};
 
@@ -66,6 +66,8 @@ pub struct RestoreTopic {
     pub name: String,
     /// See [`TopicRestore::name_reused`].
     pub name_reused: bool,
+    /// Whether the older records stay only in the archive.
+    pub is_rehearsal: bool,
 }
 
 /// What becomes of the topic that has the wanted name.
@@ -121,6 +123,7 @@ pub fn topic(
                 topic: replaced.topic.clone(),
                 name,
                 name_reused: false,
+                is_rehearsal: false,
             };
             let kept = create(&after, &kept, None, now, random)?;
             after.apply_records(image.offset(), &kept.records);
@@ -236,6 +239,12 @@ fn create(
     restore.topic_id = created.response[0].topic_id;
     restore.offsets = OffsetsRestore::Pending;
     restore.name_reused = request.name_reused || replaced.is_some();
+    restore.refills = !request.is_rehearsal && image.supports_refills();
+    if !request.is_rehearsal && !restore.refills {
+        let note = "its older records stay only in the archive until kuorum.version is 5 and you \
+                    run `kuorum archive copy-inherited`";
+        restore.notes.push(note.to_owned());
+    }
     archived.write_records(point, &original.name, restore.clone(), &mut created.records);
     Ok(created.map(|_| restore))
 }
@@ -285,6 +294,53 @@ pub fn offsets_restored(
     }
 }
 
+/// Returns the records that make every restored topic bring its records back to its replicas.
+pub fn begin_refills(image: &MetadataImage) -> Vec<MetadataRecord> {
+    let restores = image.topic_restores();
+    let idle = restores.filter(|restore| !restore.refills && image.supports_refills());
+    let begin = |restore: &TopicRestore| {
+        MetadataRecord::TopicRestore(TopicRestore {
+            refills: true,
+            ..restore.clone()
+        })
+    };
+    idle.map(begin).collect()
+}
+
+/// Names the brokers whose disks are too small for their restored `replicas`, each given with its
+/// size. `free` has the available bytes of each disk.
+pub fn space_warnings(
+    replicas: impl IntoIterator<Item = (BrokerId, u64)>,
+    free: impl IntoIterator<Item = (BrokerId, u64)>,
+) -> Vec<String> {
+    let (needed, free) = (sum_by_broker(replicas), sum_by_broker(free));
+    let warning = |(broker, needed): (BrokerId, u64)| {
+        let free = free.get(&broker).filter(|free| **free < needed)?;
+        Some(format!(
+            "broker {broker} needs {} MiB for the restored records, and has {} MiB free. What does \
+             not fit stays only in the archive until there is room",
+            needed.div_ceil(1 << 20),
+            free >> 20
+        ))
+    };
+    needed.into_iter().filter_map(warning).collect()
+}
+
+fn sum_by_broker(sizes: impl IntoIterator<Item = (BrokerId, u64)>) -> BTreeMap<BrokerId, u64> {
+    let mut sums = BTreeMap::new();
+    for (broker, bytes) in sizes {
+        *sums.entry(broker).or_default() += bytes;
+    }
+    sums
+}
+
+/// Returns the size of a restored partition's chunks, unless tiering leaves them in the archive.
+pub fn refill_bytes(image: &MetadataImage, topic: &TopicImage, index: PartitionIndex) -> u64 {
+    let log = image.remote_log(topic.id, index);
+    let log = log.filter(|_| !image.topic_archive(&topic.name).tiering);
+    log.map_or(0, |log| log.bytes)
+}
+
 impl ArchivedTopic {
     /// Describes a restore of the topic under its original id.
     pub(super) fn describe(&self, point: &SourcePoint, now: Timestamp) -> TopicRestore {
@@ -309,6 +365,7 @@ impl ArchivedTopic {
             name_reused: false,
             notes,
             missing: self.missing.clone(),
+            refills: false,
         }
     }
 
@@ -377,25 +434,40 @@ impl ArchivedTopic {
         restore: TopicRestore,
         records: &mut Vec<MetadataRecord>,
     ) {
-        let (topic_id, tiered) = (restore.topic_id, !point.image.topic_archive(name).compacted);
+        let tiered = !point.image.topic_archive(name).compacted;
         for (partition, archived) in (0..).zip(&self.partitions) {
-            let log = archived.log.clone().map(|log| RemoteLog {
-                start: archived.pending.start,
-                tiered,
-                remote_storage: false,
-                ..log
-            });
-            records.push(MetadataRecord::RemoteLog {
+            records.extend(archived.records(restore.topic_id, partition, tiered));
+        }
+        records.push(MetadataRecord::TopicRestore(restore));
+    }
+}
+
+impl ArchivedPartition {
+    /// Returns the records that make a leader load this. If `tiered`, it skips the chunks at first.
+    pub(super) fn records(
+        &self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        tiered: bool,
+    ) -> [MetadataRecord; 2] {
+        let log = self.log.clone().map(|log| RemoteLog {
+            start: self.pending.start,
+            tiered,
+            remote_storage: false,
+            ..log
+        });
+        let pending = Some(self.pending.clone());
+        [
+            MetadataRecord::RemoteLog {
                 topic_id,
                 partition,
                 log,
-            });
-            records.push(MetadataRecord::PendingRestore {
+            },
+            MetadataRecord::PendingRestore {
                 topic_id,
                 partition,
-                pending: Some(archived.pending.clone()),
-            });
-        }
-        records.push(MetadataRecord::TopicRestore(restore));
+                pending,
+            },
+        ]
     }
 }

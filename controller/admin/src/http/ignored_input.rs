@@ -37,8 +37,15 @@ pub(crate) async fn reject(
 
 fn ignored(request: &Request) -> Option<ApiError> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    let parameters = request.uri().query().is_some_and(|query| !query.is_empty());
-    if parameters && !is_read {
+    let (path, query) = (
+        request.uri().path(),
+        request.uri().query().unwrap_or_default(),
+    );
+    // A deletion has no body for its one option. Its handler checks the parameters.
+    let is_topic_deletion = *request.method() == Method::DELETE
+        && query.starts_with("require_point=")
+        && (path.rsplit_once('/')).is_some_and(|(parent, _)| parent.ends_with("/topics"));
+    if !query.is_empty() && !is_read && !is_topic_deletion {
         let detail = "this method takes no query parameters; put them in the body";
         return Some(ApiError::new(ProblemCode::InvalidQuery, detail));
     }
@@ -66,6 +73,8 @@ mod tests {
             (Method::POST, "/topics?dry_run=true", "{}", true),
             (Method::DELETE, "/topics/a", "", false),
             (Method::DELETE, "/topics/a?dry_run=true", "", true),
+            (Method::DELETE, "/topics/a?require_point=true", "", false),
+            (Method::DELETE, "/groups/a?require_point=true", "", true),
             (Method::DELETE, "/topics/a", r#"{"dry_run":true}"#, true),
         ] {
             let request = Request::builder().method(&method).uri(uri);

@@ -36,6 +36,9 @@ pub(crate) async fn get(
         chunk_bytes: logs().map(|it| it.bytes).sum(),
         tiered_partitions: logs().filter(|it| it.has_remote_records()).count() as u64,
         sources: archive.sources(&image),
+        refilling_partitions: (image.remote_logs())
+            .filter(|(topic_id, index, _)| image.needs_refill(*topic_id, *index))
+            .count() as u64,
         verification: archive.verification().map(|job| ArchiveJob {
             problems: Vec::new(),
             ..job
@@ -90,7 +93,7 @@ pub(crate) async fn verify(
         return Err(ApiError::new(ProblemCode::NotFound, detail));
     };
     let id = point.id.to_string();
-    let job = admin.archive.start_verification(point);
+    let job = admin.archive.start_verification(point, request.topic);
     if let Some(other) = job.point.as_ref().filter(|it| **it != id) {
         let detail = format!("restore point {other} is being verified: name it to wait for that");
         return Err(ApiError::new(ProblemCode::ArchiveBusy, detail));
@@ -108,15 +111,18 @@ pub(crate) async fn verification(
     admin.archive.verification().map(Json).ok_or_else(no_job)
 }
 
-/// Starts to copy the objects that a restore has inherited into this cluster's own archive. It
-/// skips those that are there already.
+/// Finishes restores: replicas download their older records, and inherited objects are copied into
+/// this cluster's own archive, if it has one. The job is that copy.
 #[utoipa::path(post, operation_id = "copyInherited", tag = "archive",
     path = "/api/v1/archive/copy", responses((status = 200, body = ArchiveJob), (status = 409)))]
 pub(crate) async fn copy(
     State(admin): State<Admin>,
     _: Query<NoParameters>,
 ) -> Result<Json<ArchiveJob>, ApiError> {
-    admin.archive.checked_store().map_err(unavailable)?;
+    if admin.archive.url().is_some() || !admin.quorum.image().supports_refills() {
+        admin.archive.checked_store().map_err(unavailable)?;
+    }
+    admin.active.begin_refills().await?;
     Ok(Json(admin.archive.start_copy()))
 }
 

@@ -13,6 +13,7 @@ use kuorum_metadata::{MetadataImage, Refusal};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, TopicId};
 use kuorum_rules::recovery::{self, Action, Choices, Plan, Survey, TopicPlan};
+use kuorum_rules::restore::refill_bytes;
 
 use crate::Admin;
 use crate::auth::access::Access;
@@ -62,7 +63,11 @@ pub(crate) async fn recover(
     }
     let plan = recovery::plan(&image, &survey, &choices)?;
     let Some(confirmed) = request.confirm else {
-        return Ok(Json(view(plan, &image, false)));
+        let replicas = restored_replicas(&plan, &image, request.rehearsal);
+        // Free space changes all the time, so this is no part of the plan's id.
+        let mut view = view(plan, &image, false);
+        view.warnings.extend(admin.archive.space_warnings(replicas));
+        return Ok(Json(view));
     };
     plan.check()?;
     if confirmed != plan.id() {
@@ -78,6 +83,24 @@ pub(crate) async fn recover(
     Ok(Json(view(finished.await?, &image, true)))
 }
 
+/// Returns the broker and the size of each replica that is to download its older records.
+fn restored_replicas(
+    plan: &Plan,
+    image: &MetadataImage,
+    is_rehearsal: bool,
+) -> Vec<(BrokerId, u64)> {
+    let refills = plan.recovery.source == RecoverySource::Archive && !is_rehearsal;
+    let mut replicas = Vec::new();
+    for planned in plan.topics.iter().filter(|_| refills) {
+        for partition in &planned.partitions {
+            let topic = image.topic_by_id(planned.id);
+            let bytes = topic.map_or(0, |topic| refill_bytes(image, topic, partition.index));
+            replicas.extend(partition.replicas.iter().map(|broker| (*broker, bytes)));
+        }
+    }
+    replicas
+}
+
 fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
     let topic_id = |text: &String| {
         let message = format!("`{text}` is not a topic id");
@@ -88,6 +111,7 @@ fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
     let topic_ids = request.topic_ids.iter().map(topic_id);
     Ok(Choices {
         allow_missing: request.allow_missing,
+        is_rehearsal: request.rehearsal,
         topic_ids: topic_ids.collect::<Result<_, _>>()?,
         without_brokers: request
             .without_brokers

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{
-    RestoreProgress, RestoredPartition, RestoredTopic, TopicRestorePlan, TopicRestoreRequest,
+    LostPartitionsPlan, LostPartitionsRequest, RestoreProgress, RestoredPartition, RestoredTopic,
+    TopicRestorePlan, TopicRestoreRequest,
 };
 use kuorum_controller_core::archive::RestoreError;
 use kuorum_metadata::MetadataImage;
@@ -31,16 +32,50 @@ pub(crate) async fn begin(
     Body(request): Body<TopicRestoreRequest>,
 ) -> Result<Json<TopicRestorePlan>, ApiError> {
     let restored = Box::pin(admin.archive.restore_topic(&name, &request, access.actor()));
-    let (restore, replaces) = restored.await.map_err(|error| match error {
-        RestoreError::Refused(error) => ApiError::from(error),
-        RestoreError::Archive(cause) => ApiError::new(ProblemCode::ArchiveUnavailable, cause),
-    })?;
+    let (restore, replaces) = restored.await.map_err(api_error)?;
     Ok(Json(TopicRestorePlan {
         topic: view(request.new_name.as_ref().unwrap_or(&name), &restore, |_| {
             false
         }),
         replaces: replaces.map(|id| id.to_string()),
     }))
+}
+
+/// Brings back the partitions whose replicas have all lost their logs, as of a restore point.
+#[utoipa::path(post, operation_id = "restoreLostPartitions", tag = "recovery", path = "/api/v1/archive/restore-lost",
+    request_body = LostPartitionsRequest, responses((status = 200, body = LostPartitionsPlan), (status = 409)))]
+pub(crate) async fn lost(
+    State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
+    Body(request): Body<LostPartitionsRequest>,
+) -> Result<Json<LostPartitionsPlan>, ApiError> {
+    let restored = Box::pin(
+        admin
+            .archive
+            .restore_lost_partitions(&request, access.actor()),
+    );
+    let (point, plan) = restored.await.map_err(api_error)?;
+    let image = admin.quorum.image();
+    let topics = plan.topics.iter().filter_map(|(restore, lost)| {
+        let mut topic = view(&image.topic_by_id(restore.topic_id)?.name, restore, |_| {
+            false
+        });
+        (topic.partitions).retain(|restored| lost.contains(&restored.partition));
+        Some(topic)
+    });
+    Ok(Json(LostPartitionsPlan {
+        point: point.id,
+        as_of: point.taken_at.0,
+        topics: topics.collect(),
+        warnings: plan.warnings,
+    }))
+}
+
+fn api_error(error: RestoreError) -> ApiError {
+    match error {
+        RestoreError::Refused(error) => ApiError::from(error),
+        RestoreError::Archive(cause) => ApiError::new(ProblemCode::ArchiveUnavailable, cause),
+    }
 }
 
 /// Returns the progress of a topic's restore from the archive.

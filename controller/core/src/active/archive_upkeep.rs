@@ -25,6 +25,17 @@ impl Active {
         decided.await.map(drop)
     }
 
+    /// See [`archive::reserve_point`].
+    pub(crate) async fn reserve_point(&self, sequence: u64) -> Result<(), RpcError> {
+        let decided = self.decide(|image, _, _, _| {
+            Ok(Decision {
+                records: archive::reserve_point(image, sequence),
+                response: (),
+            })
+        });
+        decided.await.map(drop)
+    }
+
     /// See [`archive::forget_chunks`].
     pub(crate) async fn forget_chunks(
         &self,

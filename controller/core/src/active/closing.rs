@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use kuorum_archive::PointId;
 use kuorum_metadata::command::Command;
-use kuorum_metadata::image::is_internal_topic;
-use kuorum_protocol::TopicId;
+use kuorum_metadata::image::{MetadataImage, is_internal_topic};
+use kuorum_metadata::rpc::RpcError;
+use kuorum_protocol::{ErrorCode, TopicId};
+use kuorum_rules::{Decision, archive};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -16,6 +18,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The archive's tasks start shortly after this controller has become active.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_QUEUED: usize = 1000;
+
+/// Whether archived topics are deleted even if their last restore point fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastPoint {
+    Attempted,
+    Required,
+}
 
 /// A request to stop the writes to topics, and then to take a point.
 #[derive(Debug)]
@@ -96,24 +105,50 @@ impl Active {
     pub(super) async fn after_last_point<R: Send + 'static>(
         &self,
         topics: Vec<TopicId>,
-        delete: impl Future<Output = R> + Send + 'static,
-    ) -> Option<R> {
+        last_point: LastPoint,
+        delete: impl Future<Output = Result<R, RpcError>> + Send + 'static,
+    ) -> Option<Result<R, RpcError>> {
         let (this, (sender, reply)) = (self.clone(), oneshot::channel());
         let task = async move {
             let closed = this.close_topics(topics.clone()).await;
-            if let Err(cause) = &closed.point {
-                let image = this.inner.quorum.image();
-                for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
-                    tracing::warn!(topic = %topic.name, %cause,
-                                   "a topic that is being deleted has no complete restore point");
+            let result = match (&closed.point, last_point) {
+                (Ok(_), _) => delete.await,
+                (Err(cause), LastPoint::Required) => Err(RpcError::new(
+                    ErrorCode::PolicyViolation,
+                    format!(
+                        "nothing was deleted, because the newest records could not be restored \
+                         afterwards: {cause}. `kuorum archive status` says more"
+                    ),
+                )),
+                (Err(cause), LastPoint::Attempted) => {
+                    let before = this.inner.quorum.image();
+                    let result = delete.await;
+                    this.note_unsaved_deletion(&before, &topics, cause).await;
+                    result
                 }
-            }
-            drop(sender.send(delete.await));
+            };
+            drop(sender.send(result));
         };
         self.inner
             .quorum
             .supervisor()
             .spawn_finite("topic deletion", task);
         reply.await.ok()
+    }
+
+    async fn note_unsaved_deletion(&self, before: &MetadataImage, topics: &[TopicId], cause: &str) {
+        let decided = self.decide(|image, _, now, _| {
+            let deleted = topics.iter().filter(|id| image.topic_by_id(**id).is_none());
+            let deleted = deleted.filter_map(|id| before.topic_by_id(*id));
+            let names = Vec::from_iter(deleted.map(|topic| topic.name.clone()));
+            for topic in &names {
+                tracing::warn!(%topic, %cause, "a deleted topic has no complete restore point");
+            }
+            Ok(Decision {
+                records: archive::note_unsaved_deletion(image, names, now.wall),
+                response: (),
+            })
+        });
+        drop(decided.await);
     }
 }

@@ -5,7 +5,8 @@ use kuorum_metadata::restore::TopicRestore;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::TopicId;
 use kuorum_rules::recovery::check_not_pending;
-use kuorum_rules::restore::{self, Replaced, RestoreTopic};
+use kuorum_rules::restore::{self, ArchivedTopic, Replaced, RestoreTopic, SourcePoint};
+use kuorum_rules::{Decision, lost_partitions};
 
 use super::Active;
 
@@ -25,6 +26,37 @@ impl Active {
             restore::topic(image, request, replaced, now.wall, random).map(|it| it.by(Some(actor)))
         });
         Ok(decided.await?.response)
+    }
+
+    /// See [`lost_partitions::restore`].
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER.
+    pub async fn restore_lost_partitions(
+        &self,
+        point: &SourcePoint,
+        archived: &[ArchivedTopic],
+        actor: Actor,
+    ) -> Result<lost_partitions::Plan, RpcError> {
+        let decided = self.decide(|image, _, now, _| {
+            check_not_pending(image)?;
+            Ok(lost_partitions::restore(image, point, archived, now.wall).by(Some(actor)))
+        });
+        Ok(decided.await?.response)
+    }
+
+    /// See [`restore::begin_refills`].
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER.
+    pub async fn begin_refills(&self) -> Result<(), RpcError> {
+        let decided = self.decide(|image, _, _, _| {
+            Ok(Decision {
+                records: restore::begin_refills(image),
+                response: (),
+            })
+        });
+        decided.await.map(drop)
     }
 
     /// Records that the groups' offsets on a restored topic are back, except for `missing`.

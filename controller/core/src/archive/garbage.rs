@@ -1,4 +1,5 @@
-//! Deletes the objects that nothing refers to, and keeps track of needed objects that are lost.
+//! Deletes expired restore points and the objects that nothing refers to, and keeps track of needed
+//! objects that are lost.
 //!
 //! Invariant: an object is deleted only after a day without a reference. The day is counted in
 //! passes, which the monotonic clock keeps apart, so no wall clock can shorten it. A pass counts
@@ -9,14 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use kuorum_archive::{ArchiveError, Store, created_at};
+use futures_util::stream::BoxStream;
+use kuorum_archive::{ArchiveError, Listed, PointRef, Store, created_at};
 use kuorum_metadata::MetadataImage;
 use kuorum_protocol::Timestamp;
 use kuorum_protocol::crc::crc32c;
 
-use super::references::{self, KeyHash, hash};
+use super::references::{self, KeyHash, hash, unless_lasting};
 use super::status::{MAX_PROBLEMS, Problem, Task, object_name};
-use super::{Archive, inherited};
+use super::{Archive, inherited, thinning};
 
 const PASS_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// While passes find a problem, the least delay between them doubles from this.
@@ -108,10 +110,10 @@ async fn mark(
     lost: &mut Vec<Problem>,
 ) -> Result<Counts, ArchiveError> {
     let mut unreferenced = HashSet::new();
-    let (mut listed, points) = (store.list(prefix), format!("{prefix}/points/"));
+    let mut listed = store.list(prefix);
     while let Some(object) = listed.try_next().await? {
         // Only names that this program gives have a creation time.
-        if created_at(&object.key).is_some() && !object.key.starts_with(&points) {
+        if created_at(&object.key).is_some() {
             unreferenced.insert(hash(&object.key));
         }
     }
@@ -124,7 +126,29 @@ async fn mark(
         }
     }
     let is_suspect = |key: &str| suspects.contains(object_name(key));
-    let mut needed = references::all(store, prefix, image, &is_suspect);
+    let points = thinning::retained(&store.points(prefix).await?, image);
+    for point in &points {
+        unreferenced.remove(&hash(&point.key));
+    }
+    // Copies of a source's points are older than this cluster's first, and expire with it.
+    let has_first = points.first().is_none_or(|point| point.id.sequence() == 1);
+    let mut foreign = dependants(store, prefix, image).await?;
+    for source in inherited::copied(image, prefix)
+        .keys()
+        .filter(|_| has_first)
+    {
+        foreign.extend(store.points(source).await?);
+    }
+    let mut keep = |key: &str| {
+        unreferenced.remove(&hash(key));
+        unreferenced.remove(&hash(&inherited::key(prefix, key)));
+    };
+    foreign.iter().for_each(|point| keep(&point.key));
+    let mut held = references::foreign(store, foreign, &|_| false);
+    while let Some(reference) = held.try_next().await? {
+        keep(reference.key());
+    }
+    let mut needed = references::all(store, Some(image), points, &is_suspect);
     while let Some(reference) = needed.try_next().await? {
         let key = reference.key();
         let is_listed = if store.owns(key) {
@@ -142,7 +166,7 @@ async fn mark(
             continue;
         };
         match checked {
-            Err(error) if error.is_loss() => lost.push(error.into()),
+            Err(error) if error.is_lasting() => lost.push(Problem::unreadable(&error)),
             checked => checked?,
         }
     }
@@ -153,6 +177,31 @@ async fn mark(
     Ok(before.unwrap_or_default().after_pass(unreferenced, is_due))
 }
 
+/// Returns the newest point of each cluster at this URL that was restored from this one, and has
+/// not copied its objects.
+async fn dependants(
+    store: &Store,
+    prefix: &str,
+    image: &MetadataImage,
+) -> Result<Vec<PointRef>, ArchiveError> {
+    let mut found = Vec::new();
+    // Keys that are restricted to the own prefix may not list the others.
+    for other in unless_lasting(store.prefixes().await)?.unwrap_or_default() {
+        if other == prefix || image.archive_location(&other).is_some() {
+            continue;
+        }
+        let points = unless_lasting(store.points(&other).await)?;
+        if let Some(newest) = points.and_then(|mut points| points.pop())
+            && let Some((_, backup)) = unless_lasting(store.point_with_backup(&newest).await)?
+            && backup.image.archive_location(prefix).is_some()
+            && !inherited::copied(&backup.image, &other).contains_key(prefix)
+        {
+            found.push(newest);
+        }
+    }
+    Ok(found)
+}
+
 /// Stores the counts, and deletes the expired objects for as long as `check_active` passes.
 async fn sweep(
     store: &Store,
@@ -161,7 +210,19 @@ async fn sweep(
     check_active: &(dyn Fn() -> Result<(), Problem> + Sync),
 ) -> Result<(), Problem> {
     store.put(&Counts::key(prefix), counts.encode()).await?;
-    let listed = store.list(prefix).err_into::<Problem>();
+    // The points go first, so that an interrupted sweep leaves none without its objects.
+    let points = store.list(&format!("{prefix}/points"));
+    delete_expired(store, points, counts, check_active).await?;
+    delete_expired(store, store.list(prefix), counts, check_active).await
+}
+
+async fn delete_expired(
+    store: &Store,
+    listed: BoxStream<'static, Result<Listed, ArchiveError>>,
+    counts: &Counts,
+    check_active: &(dyn Fn() -> Result<(), Problem> + Sync),
+) -> Result<(), Problem> {
+    let listed = listed.err_into::<Problem>();
     let deleted = listed.try_for_each_concurrent(PARALLEL_DELETES, |object| async move {
         if counts.has_expired(&object.key) {
             check_active()?;

@@ -1,11 +1,14 @@
 //! The progress of a verification or a copy, which may take hours.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use kuorum_admin_api::ArchiveJob;
+use kuorum_protocol::Monotonic;
 use parking_lot::Mutex;
 
 use super::Archive;
+use super::references::{KeyHash, hash};
 use super::status::{MAX_PROBLEMS, Problem, ProblemKind};
 
 /// The latest job of each kind.
@@ -23,6 +26,8 @@ pub(super) struct Job(Arc<Mutex<Progress>>);
 struct Progress {
     view: ArchiveJob,
     damage: Vec<Problem>,
+    intact: HashSet<KeyHash>,
+    finished_at: Option<Monotonic>,
 }
 
 impl Job {
@@ -54,7 +59,9 @@ impl Job {
                     job.fail(ProblemKind::Unavailable.with("the active controller has changed"));
                 }
             }
-            job.0.lock().view.finished = true;
+            let mut progress = job.0.lock();
+            progress.view.finished = true;
+            progress.finished_at = Some(archive.clock.now().monotonic);
         });
         view
     }
@@ -75,8 +82,22 @@ impl Job {
         view.bytes += bytes;
     }
 
+    /// Like [`Self::add`], for an object that was read and checked.
+    pub(super) fn add_intact(&self, key: &str, bytes: u64) {
+        self.add(bytes);
+        self.0.lock().intact.insert(hash(key));
+    }
+
+    pub(super) fn found_intact(&self, key: &str) -> bool {
+        self.0.lock().intact.contains(&hash(key))
+    }
+
+    pub(super) fn finished_at(&self) -> Option<Monotonic> {
+        self.0.lock().finished_at
+    }
+
     pub(super) fn fail(&self, problem: Problem) {
-        let Progress { view, damage } = &mut *self.0.lock();
+        let Progress { view, damage, .. } = &mut *self.0.lock();
         view.problem_count += 1;
         if view.problems.len() < MAX_PROBLEMS {
             view.problems.push(problem.text.clone());

@@ -157,6 +157,7 @@ impl Archive {
                 () = self.epoch_differs(epoch) => {}
                 () = Box::pin(self.while_active()), if epoch.is_some() => {}
                 () = Box::pin(self.restore_offsets()), if epoch.is_some() => {}
+                () = Box::pin(self.watch_sources()), if epoch.is_some() => {}
             }
         }
     }
@@ -190,6 +191,9 @@ impl Archive {
         self.checked_store().map_err(|why| unchecked.with(why))?;
         if !self.status().problems(ProblemKind::PrefixInUse).is_empty() {
             return Err(ProblemKind::PrefixInUse.with(self.prefix()));
+        }
+        if !self.point_status().is_listed {
+            return Err(unchecked.with("the store may be ahead of this cluster"));
         }
         match tokio::time::timeout(BARRIER_TIMEOUT, self.quorum.read_barrier()).await {
             Ok(Ok(())) => Ok(self.quorum.image()),

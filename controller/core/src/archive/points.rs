@@ -22,7 +22,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use super::Archive;
+use super::status::ProblemKind;
+use super::{Archive, status};
 use attempt::Attempt;
 use rules::Tails;
 
@@ -44,6 +45,8 @@ const MAX_REUSED_AGE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, Default)]
 pub struct PointStatus {
     pub newest: Option<PointId>,
+    /// Whether the points of earlier controllers were listed, and are all of this history.
+    pub(super) is_listed: bool,
     /// The age of the newest point.
     pub age: Option<Duration>,
     /// Why the last attempt failed, if it did.
@@ -134,7 +137,6 @@ impl Archive {
         let task = Task {
             archive: self,
             attempts: 0,
-            is_listed: false,
             tails: Arc::default(),
             tails_checked: Monotonic::default(),
             pause_limit: rules::MIN_PAUSE_LIMIT,
@@ -146,8 +148,6 @@ impl Archive {
 struct Task<'a> {
     archive: &'a Archive,
     attempts: u64,
-    /// Whether the points of earlier controllers have been listed.
-    is_listed: bool,
     tails: Arc<Tails>,
     tails_checked: Monotonic,
     pause_limit: Duration,
@@ -204,9 +204,8 @@ impl Task<'_> {
             .active
             .epoch()
             .ok_or("this controller is not active")?;
-        if !self.is_listed {
+        if !archive.point_status().is_listed {
             self.find_newest(&archive.store()).await?;
-            self.is_listed = true;
         }
         let (store, status) = (archive.checked_store()?, archive.point_status());
         let states = &archive.points.0;
@@ -219,6 +218,9 @@ impl Task<'_> {
             self.forget_lost_tails(&store).await?;
             self.tails_checked = now;
         }
+        let sequence = status.newest.map_or(0, PointId::sequence) + 1;
+        let reserved = archive.active.reserve_point(sequence).await;
+        reserved.map_err(|error| error.to_string())?;
         self.attempts += 1;
         let mut attempt = Attempt {
             archive,
@@ -227,7 +229,7 @@ impl Task<'_> {
                 controller_epoch,
                 number: self.attempts,
             },
-            sequence: status.newest.map_or(0, PointId::sequence) + 1,
+            sequence,
             is_requested,
             previous: Arc::clone(&self.tails),
             pause_limit: self.pause_limit,
@@ -247,7 +249,7 @@ impl Task<'_> {
         Ok(point)
     }
 
-    /// Reports the newest point of earlier controllers.
+    /// Reports the newest point of earlier controllers. Fails if this cluster never took it.
     async fn find_newest(&self, store: &Store) -> Result<(), String> {
         let prefix = store.prefix().ok_or("the quorum has no id yet")?;
         let points = store
@@ -263,7 +265,15 @@ impl Task<'_> {
                 state.since = Some(now.monotonic);
             });
         }
-        Ok(())
+        let reserved = self.archive.quorum.image().point_sequence();
+        let newest = points.last().map(|point| point.id);
+        let ahead = newest.filter(|id| reserved.is_some_and(|last| id.sequence() > last));
+        let ahead = ahead.map(|id| format!("point {id} is newer than this cluster's metadata"));
+        let problems = Vec::from_iter(ahead.iter().map(|text| ProblemKind::Ahead.with(text)));
+        (self.archive.status.lock()).report(status::Task::Points, problems);
+        let is_listed = ahead.is_none();
+        (self.archive.points.0).send_modify(|state| state.status.is_listed = is_listed);
+        ahead.map_or(Ok(()), Err)
     }
 
     /// Makes the next point upload its records again if an earlier tail is gone.

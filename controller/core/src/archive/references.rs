@@ -2,10 +2,13 @@
 
 use std::collections::HashSet;
 
-use async_stream::try_stream;
-use futures_util::future::try_join_all;
+use async_stream::stream;
+use futures_util::StreamExt;
+use futures_util::future::{join_all, ready};
 use futures_util::stream::BoxStream;
-use kuorum_archive::{ArchiveError, ChunkRef, Entry, ErrorKind, Point, Store, manifest_copies};
+use kuorum_archive::{
+    ArchiveError, ChunkRef, Entry, ErrorKind, Point, PointRef, Store, manifest_copies,
+};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::archive::{ObjectRef, TailRange};
 use ring::digest::{SHA256, digest};
@@ -77,19 +80,18 @@ impl Roots {
     }
 }
 
-/// Yields each object once that `image` or a point under `prefix` needs. Ends with an error if a
-/// point or manifest cannot be read, because what it refers to is then unknown.
+/// Yields each object once that `image` or one of `points` needs. Yields an error for a point or
+/// manifest that cannot be read, because what it refers to is then unknown, and goes on.
 ///
 /// A tail whose key passes `wants_ranges` is yielded once for each needed range.
 pub(super) fn all<'a>(
     store: &'a Store,
-    prefix: &'a str,
-    image: &MetadataImage,
+    image: Option<&MetadataImage>,
+    mut points: Vec<PointRef>,
     wants_ranges: &'a (dyn Fn(&str) -> bool + Sync),
 ) -> BoxStream<'a, Result<Reference, ArchiveError>> {
-    let mut roots = Roots::of_image(image);
-    Box::pin(try_stream! {
-        let mut points = store.points(prefix).await?;
+    let mut roots = image.map(Roots::of_image).unwrap_or_default();
+    Box::pin(stream! {
         let mut seen = HashSet::new();
         loop {
             for tail in roots.tails {
@@ -98,38 +100,66 @@ pub(super) fn all<'a>(
                     false => hash(&tail.key),
                 };
                 if tail.size > 0 && seen.insert(id) {
-                    yield Reference::Tail(tail);
+                    yield Ok(Reference::Tail(tail));
                 }
             }
-            roots.manifests.retain(|it| seen.insert(hash(&it.key)));
+            roots.manifests.retain(|head| seen.insert(hash(&head.key)));
             for heads in roots.manifests.chunks(PARALLEL_READS) {
-                let reads = Vec::from_iter(heads.iter().map(|it| store.manifest(it)));
-                let manifests = try_join_all(reads).await?;
-                for (head, manifest) in heads.iter().zip(manifests) {
+                let reads = Vec::from_iter(heads.iter().map(|head| store.manifest(head)));
+                for (head, manifest) in heads.iter().zip(join_all(reads).await) {
+                    let mut walk = match manifest {
+                        Ok(manifest) => manifest.walk(store),
+                        Err(error) => {
+                            yield Err(error);
+                            continue;
+                        }
+                    };
                     for copy in manifest_copies(head) {
-                        yield Reference::Manifest(copy);
+                        yield Ok(Reference::Manifest(copy));
                     }
-                    let mut walk = manifest.walk(store);
                     while let Some(entry) = walk.next().await {
-                        let entry = entry?;
-                        if !seen.insert(hash(&entry.object().key)) {
-                            walk.skip_page();
-                        } else if let Entry::Page(page) = &entry {
-                            for copy in manifest_copies(&page.object) {
-                                yield Reference::Manifest(copy);
+                        match entry {
+                            Err(error) => yield Err(error),
+                            Ok(entry) if !seen.insert(hash(&entry.object().key)) => walk.skip_page(),
+                            Ok(Entry::Chunk(chunk)) => yield Ok(Reference::Chunk(Box::new(chunk))),
+                            Ok(Entry::Page(page)) => {
+                                for copy in manifest_copies(&page.object) {
+                                    yield Ok(Reference::Manifest(copy));
+                                }
                             }
-                        } else if let Entry::Chunk(chunk) = entry {
-                            yield Reference::Chunk(Box::new(chunk));
                         }
                     }
                 }
             }
             let Some(point) = points.pop() else { break };
-            roots = match store.point(&point).await {
-                // It has expired since the listing.
-                Err(error) if error.kind == ErrorKind::Missing => Roots::default(),
-                read => Roots::of_point(read?),
-            };
+            roots = Roots::default();
+            match store.point(&point).await {
+                Ok(point) => roots = Roots::of_point(point),
+                // It was thinned out since the listing.
+                Err(error) if error.kind == ErrorKind::Missing => {}
+                Err(error) => yield Err(error),
+            }
         }
     })
+}
+
+/// Like [`all`], for other clusters' points. Their damage is not this cluster's to repair, so it
+/// skips what cannot be read.
+pub(super) fn foreign<'a>(
+    store: &'a Store,
+    points: Vec<PointRef>,
+    wants_ranges: &'a (dyn Fn(&str) -> bool + Sync),
+) -> BoxStream<'a, Result<Reference, ArchiveError>> {
+    let references = all(store, None, points, wants_ranges);
+    Box::pin(references.filter_map(|found| ready(unless_lasting(found).transpose())))
+}
+
+/// Turns every failure that a retry would not cure into `None`.
+pub(super) fn unless_lasting<T>(
+    result: Result<T, ArchiveError>,
+) -> Result<Option<T>, ArchiveError> {
+    match result {
+        Err(error) if !error.is_transient() => Ok(None),
+        result => result.map(Some),
+    }
 }

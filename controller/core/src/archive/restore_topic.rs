@@ -6,18 +6,18 @@
 use std::slice;
 use std::time::Duration;
 
-use kuorum_admin_api::TopicRestoreRequest;
+use kuorum_admin_api::{LostPartitionsRequest, TopicRestoreRequest};
 use kuorum_archive::{ArchiveError, PointId, PointRef, Store};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::restore::TopicRestore;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::{MetadataImage, Refusal, TopicImage};
-use kuorum_protocol::{ErrorCode, Offset, TopicId};
-use kuorum_rules::Random;
+use kuorum_protocol::{BrokerId, ErrorCode, Offset, TopicId};
 use kuorum_rules::recovery::check_not_pending;
 use kuorum_rules::restore::{
     self, ArchivedPartition, ArchivedTopic, Replaced, RestoreTopic, SourcePoint,
 };
+use kuorum_rules::{Random, lost_partitions};
 use tokio::time::{Instant, timeout_at};
 
 use super::Archive;
@@ -85,7 +85,18 @@ impl Archive {
         let now = self.clock.now().wall;
         let plan = restore::topic(&image, &wanted, preview.as_ref(), now, &mut Random::new(0))?;
         if request.dry_run {
-            return Ok((plan.response, replaces));
+            let mut restore = plan.response;
+            image.apply_records(image.offset(), &plan.records);
+            let topic = image.topic_by_id(restore.topic_id);
+            let mut replicas = Vec::new();
+            for topic in topic.iter().filter(|_| restore.refills) {
+                for (index, partition) in &topic.partitions {
+                    let bytes = restore::refill_bytes(&image, topic, *index);
+                    replicas.extend(partition.replicas.iter().map(|broker| (*broker, bytes)));
+                }
+            }
+            restore.notes.extend(self.space_warnings(replicas));
+            return Ok((restore, replaces));
         }
         if let Some(id) = replaces.filter(|id| Some(id.to_string()) != request.replace) {
             let message = format!(
@@ -110,6 +121,47 @@ impl Archive {
         Ok((restored, replaces))
     }
 
+    /// Brings back the partitions that every replica has lost, or plans that.
+    ///
+    /// # Errors
+    /// If there is no such point, objects are missing, or the archive cannot be read.
+    pub async fn restore_lost_partitions(
+        &self,
+        request: &LostPartitionsRequest,
+        actor: Actor,
+    ) -> Result<(SourcePoint, lost_partitions::Plan)> {
+        self.check_enabled().map_err(RestoreError::Archive)?;
+        let (store, image) = (self.store(), self.quorum.image());
+        let listed = match &request.point {
+            Some(id) => Some(self.find_point(&store, id).await?),
+            None => store.points(&self.prefix()).await?.pop(),
+        };
+        let Some(listed) = listed else {
+            return refuse(ErrorCode::InvalidRequest, "there is no restore point");
+        };
+        let (mut point, source) = point_contents::read(&store, &listed).await?;
+        let lost = lost_partitions::topics(&image);
+        point.topics.retain(|topic| lost.contains(&topic.id));
+        let archived = point_contents::survey(&store, &point.topics, source.taken_at).await?;
+        if request.dry_run {
+            let plan = lost_partitions::restore(&image, &source, &archived, self.clock.wall());
+            return Ok((source, plan.response));
+        }
+        for topic in archived.iter().filter(|_| !request.allow_missing) {
+            check_complete(topic)?;
+        }
+        let restored = (self.active).restore_lost_partitions(&source, &archived, actor);
+        let plan = restored.await.map_err(RestoreError::Refused)?;
+        Ok((source, plan))
+    }
+
+    /// See [`restore::space_warnings`].
+    pub fn space_warnings(&self, replicas: Vec<(BrokerId, u64)>) -> Vec<String> {
+        let impairments = self.active.impairments();
+        let disks = impairments.disks().filter(|(_, disk)| disk.total_bytes > 0);
+        restore::space_warnings(replicas, disks.map(|(id, disk)| (id, disk.available_bytes)))
+    }
+
     async fn choose(
         &self,
         image: &MetadataImage,
@@ -120,13 +172,8 @@ impl Archive {
         let target = request.new_name.as_deref().unwrap_or(name);
         let (history, chosen) = self.search(&store, name, existing, request).await?;
         let (point, mut topic) = read_topic(&store, &chosen.point, chosen.topic_id).await?;
-        if !(topic.missing.is_empty() || request.allow_missing || request.dry_run) {
-            let missing = topic.missing.join("; ");
-            let message = format!(
-                "{missing}. Nothing was changed: put the objects back, choose another point, or \
-                 go on with --allow-missing"
-            );
-            return refuse(ErrorCode::InvalidRequest, message);
+        if !(request.allow_missing || request.dry_run) {
+            check_complete(&topic)?;
         }
         if existing != Some(chosen.topic_id) {
             // The point may be that of an abandoned deletion, after which the writes went on.
@@ -150,6 +197,7 @@ impl Archive {
             topic,
             name: target.to_owned(),
             name_reused: target == name && !is_last,
+            is_rehearsal: request.rehearsal,
         })
     }
 
@@ -272,13 +320,18 @@ impl Archive {
         let id = closed.point.clone().map_err(|cause| failed(&cause))?;
         let read = timeout_at(deadline, async {
             let listed = self.find_point(&store, &id.to_string()).await?;
-            read_topic(&store, &listed, existing.id).await
+            let read = read_topic(&store, &listed, existing.id).await?;
+            // The replicas are deleted, so the copy must be known to be intact.
+            Result::Ok((read, self.verify_topic(&listed, existing.id).await?))
         });
-        let (point, topic) = read
-            .await
-            .map_err(|_| failed("the archive is too slow"))??;
-        if let Some(missing) = topic.missing.first() {
-            return Err(failed(missing));
+        let too_slow = "its copy in the archive could not be read in time. Run `kuorum archive \
+                        verify`, and try again within an hour";
+        let ((point, topic), damage) = read.await.map_err(|_| failed(too_slow))??;
+        if let Some(problem) = damage.first().or(topic.missing.first()) {
+            return Err(failed(&format!(
+                "{problem}. Nothing was changed. What its replicas have is uploaded again, so try \
+                 again in a minute"
+            )));
         }
         let replaced = Replaced {
             point,
@@ -288,6 +341,18 @@ impl Archive {
         let restored = self.active.restore_topic(wanted, Some(&replaced), actor);
         restored.await.map_err(RestoreError::Refused)
     }
+}
+
+fn check_complete(topic: &ArchivedTopic) -> Result<()> {
+    if topic.missing.is_empty() {
+        return Ok(());
+    }
+    let missing = topic.missing.join("; ");
+    let message = format!(
+        "{missing}. Nothing was changed: put the objects back, choose another point, or go on \
+         with --allow-missing"
+    );
+    refuse(ErrorCode::InvalidRequest, message)
 }
 
 async fn read_topic(
@@ -302,6 +367,6 @@ async fn read_topic(
             point.id
         )));
     };
-    let mut topics = point_contents::survey(store, slice::from_ref(topic)).await?;
+    let mut topics = point_contents::survey(store, slice::from_ref(topic), source.taken_at).await?;
     Ok((source, topics.remove(0)))
 }

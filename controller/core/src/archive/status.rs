@@ -32,6 +32,8 @@ pub(super) enum Task {
     Thinning,
     Collection,
     Verification,
+    Points,
+    Sources,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub enum ProblemKind {
     Replaced,
     /// A copy of this cluster writes to the same prefix.
     PrefixInUse,
+    /// The store has points from a history that this cluster has lost.
+    Ahead,
     /// An object that is needed is missing or damaged.
     Damaged,
 }
@@ -115,6 +119,14 @@ pub(super) fn object_name(key: &str) -> &str {
 }
 
 impl Problem {
+    /// Describes a needed object that cannot be read.
+    pub(super) fn unreadable(error: &ArchiveError) -> Self {
+        Self {
+            object: Some(object_name(&error.location).to_owned()),
+            ..ProblemKind::Damaged.with(error)
+        }
+    }
+
     pub(super) fn is_loss_of(&self, key: &str) -> bool {
         self.object.as_deref() == Some(object_name(key))
     }
@@ -133,10 +145,7 @@ impl ProblemKind {
 impl From<ArchiveError> for Problem {
     fn from(error: ArchiveError) -> Self {
         match error.is_loss() || error.kind == ErrorKind::Newer {
-            true => Self {
-                object: Some(object_name(&error.location).to_owned()),
-                ..ProblemKind::Damaged.with(&error)
-            },
+            true => Self::unreadable(&error),
             false => ProblemKind::Unavailable.with(error),
         }
     }

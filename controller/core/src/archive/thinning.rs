@@ -1,5 +1,5 @@
-//! Deletes restore points: all but one of each hour after an hour, and the rest after
-//! `archive.retention.ms`.
+//! Thins restore points to one an hour after an hour, and to one a day after a week. Those that are
+//! older than `archive.retention.ms` are left to garbage collection, which waits a day.
 //!
 //! Invariant: the newest point stays, and no other is deleted unless it can be read. Points age
 //! only as newer ones are written, so neither an outage nor a clock that jumps expires them.
@@ -14,16 +14,9 @@ use super::Archive;
 use super::status::{Problem, Task};
 
 const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Each newer point ages the older ones by at most this many intervals.
 const MAX_INTERVALS_PER_POINT: u32 = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expiry {
-    /// It is older than the retention.
-    Old,
-    /// Its hour has an earlier point. It still stays if it is the last one with some topic.
-    Thinned,
-}
 
 pub(super) async fn run(archive: &Archive) {
     let mut last_of_topics = BTreeSet::new();
@@ -47,58 +40,71 @@ async fn thin(
 ) -> Result<(), Problem> {
     let store = archive.store();
     let points = store.points(&archive.prefix()).await?;
-    let (Some(oldest), Some(newest)) = (points.first(), points.last()) else {
+    let retained = retained(&points, image);
+    let (Some(oldest), Some(newest)) = (retained.first(), retained.last()) else {
         return Ok(());
     };
     store.point(newest).await?;
     let mut result = archive.find_unneeded_sources(oldest).await;
-    for (index, expiry) in expired(&points, image.archive_interval(), image.archive_retention()) {
+    for index in surplus(&points, image.archive_interval()) {
         let point = &points[index];
-        if expiry == Expiry::Thinned {
-            if last_of_topics.contains(&point.id) {
+        if last_of_topics.contains(&point.id) {
+            continue;
+        }
+        match has_other_topics(&store, point, &points[index + 1]).await {
+            Ok(false) => {}
+            Ok(true) => {
+                last_of_topics.insert(point.id);
                 continue;
             }
-            match has_other_topics(&store, point, &points[index + 1]).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    last_of_topics.insert(point.id);
-                    continue;
-                }
-                Err(error) => {
-                    result = Err(error.into());
-                    continue;
-                }
+            Err(error) => {
+                result = Err(error.into());
+                continue;
             }
         }
         if !is_being_restored(&archive.quorum.image(), point.id) {
             archive.check_active()?;
             store.delete(&point.key).await?;
-            last_of_topics.remove(&point.id);
         }
     }
     result
 }
 
-/// Returns the indexes of the points that may go, oldest first, as `points` are.
-fn expired(points: &[PointRef], interval: Duration, retention: Duration) -> Vec<(usize, Expiry)> {
-    let hour = |it: &PointRef| it.id.taken_at().0.div_euclid(HOUR.as_millis() as i64);
+/// Returns the age of each point. Like `points`, they are oldest first.
+fn ages(points: &[PointRef], interval: Duration) -> Vec<Duration> {
     let max_step = interval.saturating_mul(MAX_INTERVALS_PER_POINT);
-    let (mut age, mut found) = (Duration::ZERO, Vec::new());
+    let mut ages = vec![Duration::ZERO; points.len()];
     for (index, pair) in points.windows(2).enumerate().rev() {
-        let (point, next) = (&pair[0], pair[1].id);
-        let steps = u32::try_from(next.sequence() - point.id.sequence()).unwrap_or(u32::MAX);
-        let by_clock = next.taken_at().millis_since(point.id.taken_at());
+        let (point, next) = (pair[0].id, pair[1].id);
+        let steps = u32::try_from(next.sequence() - point.sequence()).unwrap_or(u32::MAX);
+        let by_clock = next.taken_at().millis_since(point.taken_at());
         let by_clock = Duration::from_millis(by_clock.try_into().unwrap_or(0));
-        age += by_clock.min(max_step.saturating_mul(steps));
-        let is_first_of_hour = index == 0 || hour(&points[index - 1]) != hour(point);
-        if age > retention {
-            found.push((index, Expiry::Old));
-        } else if age > HOUR && !is_first_of_hour && point.reason == PointReason::Interval {
-            found.push((index, Expiry::Thinned));
-        }
+        ages[index] = ages[index + 1] + by_clock.min(max_step.saturating_mul(steps));
     }
-    found.reverse();
-    found
+    ages
+}
+
+/// Returns the indexes of the points whose hour or day has an earlier point.
+fn surplus(points: &[PointRef], interval: Duration) -> Vec<usize> {
+    let ages = ages(points, interval);
+    let is_surplus = |index: &usize| {
+        let (earlier, point, age) = (&points[index - 1], &points[*index], ages[*index]);
+        let period = if age > 7 * DAY { DAY } else { HOUR };
+        let slot = |point: &PointRef| point.id.taken_at().0.div_euclid(period.as_millis() as i64);
+        age > HOUR && slot(earlier) == slot(point) && point.reason == PointReason::Interval
+    };
+    (1..points.len()).filter(is_surplus).collect()
+}
+
+/// Returns the points that are within `archive.retention.ms`, or being restored.
+pub(super) fn retained(points: &[PointRef], image: &MetadataImage) -> Vec<PointRef> {
+    let (ages, retention) = (
+        ages(points, image.archive_interval()),
+        image.archive_retention(),
+    );
+    let kept = (points.iter().zip(ages))
+        .filter(|(point, age)| *age <= retention || is_being_restored(image, point.id));
+    kept.map(|(point, _)| point.clone()).collect()
 }
 
 async fn has_other_topics(
@@ -125,7 +131,7 @@ mod tests {
     const DAY: i64 = 24 * 60;
 
     /// Writes a point at each of these minutes, thins after each, and returns the minutes that
-    /// stay. The retention is a day, and the point of minute 90 is a requested one.
+    /// stay. The point of minute 90 is a requested one.
     fn kept(minutes: impl Iterator<Item = i64>) -> Vec<i64> {
         let mut points = Vec::new();
         for (sequence, minute) in (1..).zip(minutes) {
@@ -138,7 +144,7 @@ mod tests {
                 key: String::new(),
                 size: 0,
             });
-            for (index, _) in expired(&points, HOUR / 60, HOUR * 24).into_iter().rev() {
+            for index in surplus(&points, HOUR / 60).into_iter().rev() {
                 points.remove(index);
             }
         }
@@ -146,12 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn points_stay_for_an_hour_and_then_hourly_until_the_retention() {
+    fn points_stay_for_an_hour_and_then_hourly_and_daily() {
         let expected = [0, 60, 90, 120].into_iter().chain(140..=200);
         assert_eq!(kept(0..=200), Vec::from_iter(expected));
-        let hourly = (DAY..2 * DAY - 60).step_by(60);
-        let expected = hourly.chain(2 * DAY - 60..=2 * DAY);
-        assert_eq!(kept(0..=2 * DAY), Vec::from_iter(expected));
+        let hourly = (2 * DAY..9 * DAY - 60).step_by(60);
+        let expected = [0, 90, DAY].into_iter().chain(hourly);
+        let expected = expected.chain(9 * DAY - 60..=9 * DAY);
+        assert_eq!(kept(0..=9 * DAY), Vec::from_iter(expected));
     }
 
     #[test]

@@ -47,11 +47,11 @@ pub(super) async fn read(
         }
         ([(prefix, listed)], _) => match point_contents::read(&store, listed).await {
             Ok((point, source)) => {
-                let locations = recovery::point::locations(&source, prefix, url);
+                let locations = source.image.archive_locations_at(prefix, url);
                 for (prefix, url) in &locations {
                     store.add_source(prefix, url);
                 }
-                let topics = point_contents::survey(&store, &point.topics).await?;
+                let topics = point_contents::survey(&store, &point.topics, source.taken_at).await?;
                 let image = recovery::point::metadata(&source, &topics, &locations, file, now);
                 return Ok((image, source.taken_at));
             }

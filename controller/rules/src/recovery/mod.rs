@@ -170,6 +170,8 @@ pub struct Choices {
     pub without_brokers: Vec<BrokerId>,
     /// Whether to restore from the archive although objects were missing from it.
     pub allow_missing: bool,
+    /// Whether a cluster that is restored from the archive leaves its older records there.
+    pub is_rehearsal: bool,
 }
 
 /// What finishing the recovery would do.
@@ -447,6 +449,9 @@ pub fn finish(
     let mut records = Vec::new();
     for topic in dropped.into_iter().chain(others) {
         topic.write_records(image, plan.leader_epoch, &mut records);
+    }
+    if plan.recovery.source == RecoverySource::Archive && !choices.is_rehearsal {
+        records.extend(crate::restore::begin_refills(image));
     }
     records.extend([
         MetadataRecord::ProducerIds {

@@ -30,21 +30,6 @@ const WARNINGS: [&str; 4] = [
     "defaults now come from the new nodes' files: compare them with the original's",
 ];
 
-/// Returns the URL of each prefix that a point's objects may be under, if the point was found under
-/// `prefix` at `url`. If the whole archive was copied there, the other prefixes in it came along.
-pub fn locations(point: &SourcePoint, prefix: &str, url: &str) -> BTreeMap<String, String> {
-    let mut locations = point.image.archive_sources();
-    let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
-    for location in locations.values_mut() {
-        let rest = (point.image.archive_url()).and_then(|old| location.strip_prefix(old));
-        if let Some(rest) = rest.filter(|it| it.is_empty() || is_copy(it)) {
-            *location = format!("{url}{rest}");
-        }
-    }
-    locations.insert(prefix.to_owned(), url.to_owned());
-    locations
-}
-
 /// Returns the metadata with which [`super::begin`] founds the restored cluster. `file` is the new
 /// controller's config file. The old replica lists stay until [`super::finish`] replaces them.
 pub fn metadata(

@@ -56,6 +56,7 @@ fn deleted(world: &mut World) -> RestoreTopic {
     let (topic_id, point) = (world.image.topic("t").unwrap().id, point(world));
     world.put(MetadataRecord::RemoveTopic { topic_id });
     RestoreTopic {
+        is_rehearsal: false,
         point,
         topic: archived(topic_id, 100),
         name: "t".to_owned(),
@@ -361,7 +362,19 @@ fn inherited_objects_move_with_a_copied_archive() {
                 url: Some(url.to_owned()),
             });
         }
-        let found = recovery::point::locations(&point(&world), &own, "s3://copy");
+        let found = point(&world).image.archive_locations_at(&own, "s3://copy");
         assert_eq!((&*found[&own], &*found["c/first"]), ("s3://copy", expected));
     }
+}
+
+#[test]
+fn a_broker_whose_disks_are_too_small_is_named() {
+    let sizes = |all: [(i32, u64); 4]| all.map(|(id, mib)| (BrokerId(id), mib << 20));
+    let needed = sizes([(1, 6), (1, 6), (2, 12), (3, 12)]);
+    let warnings = restore::space_warnings(needed, sizes([(1, 10), (2, 7), (2, 7), (4, 0)]));
+    let expected = "broker 1 needs 12 MiB for the restored records, and has 10 MiB free";
+    assert!(
+        matches!(&warnings[..], [only] if only.starts_with(expected)),
+        "{warnings:?}"
+    );
 }

@@ -100,6 +100,7 @@ pub(crate) fn cluster(call: &Exchange<'_>, lines: &mut Lines<'_>) {
         "topic_ids",
         "without_brokers",
         "allow_missing",
+        "rehearsal",
     ];
     lines.push("CLUSTER", CLUSTER_NAME, call.status(), || {
         pick(call.input, &fields)
@@ -130,6 +131,7 @@ pub(crate) fn topic_restore(call: &Exchange<'_>, lines: &mut Lines<'_>) {
         "replace",
         "keep_existing_as",
         "allow_missing",
+        "rehearsal",
     ];
     call.push(lines, "TOPIC", "topic", &fields);
 }

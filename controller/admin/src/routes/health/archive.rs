@@ -10,8 +10,11 @@ use kuorum_protocol::BrokerId;
 use super::finding::{Finding, Item};
 use crate::Admin;
 
+/// For how long a deletion without a restore point is reported.
+const UNSAVED_DELETION_MS: i64 = 10 * 60_000;
+
 /// For each kind of problem: its code, its cause and its cure.
-const REASONS: [(ProblemKind, &str, &str, &str); 6] = [
+const REASONS: [(ProblemKind, &str, &str, &str); 7] = [
     (
         ProblemKind::Unavailable,
         "ARCHIVE_UNAVAILABLE",
@@ -48,9 +51,17 @@ const REASONS: [(ProblemKind, &str, &str, &str); 6] = [
         "stop the copy, then run `kuorum archive create-point`",
     ),
     (
+        ProblemKind::Ahead,
+        "ARCHIVE_AHEAD",
+        "the archive has restore points from after this cluster's state, as when its disks were \
+         put back from snapshots. No point is written or deleted, so that those stay the newest",
+        "restore from the newer points, or keep this state and give it a new prefix: see \
+         docs/archive.md#the-archive-is-ahead",
+    ),
+    (
         ProblemKind::Damaged,
         "ARCHIVE_DAMAGED",
-        "objects that topics or restore points need are missing or damaged",
+        "objects that topics or restore points need are missing, damaged or inaccessible",
         "remove any lifecycle rule that expires objects, bring these back from the bucket's \
          versions or replica, and run `kuorum archive verify`. Topics that are not tiered are \
          uploaded again for new points",
@@ -83,13 +94,15 @@ pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Findin
         findings.push(Finding::problem(code, items, cause, cure));
     }
     findings.push(failing_partitions(image, reports));
+    findings.extend(unfinished_restores(image));
+    findings.push(unsaved_deletion(admin, image));
     let sources = archive.sources(image).into_iter();
     let needed = sources.filter(|it| it.state == ArchiveSourceState::Needed);
     findings.push(Finding::note(
         "ARCHIVE_INHERITED",
         needed.map(|it| Item::cluster(format!("{}/{}", it.url, it.prefix))),
         "old records are read from the archive of the cluster that this one was restored from. \
-         Keep it, or run `kuorum archive copy-inherited`",
+         Keep it until this note ends. After a rehearsal, run `kuorum archive copy-inherited`",
     ));
     findings.push(Finding::note(
         "ARCHIVE_OTHER_CLUSTERS",
@@ -140,6 +153,51 @@ fn unreported(
     Vec::from_iter(texts.into_iter().map(|text| (ProblemKind::Unchecked, text)))
 }
 
+/// Notes the restored partitions whose replicas lack their older records.
+fn unfinished_restores(image: &MetadataImage) -> [Finding; 2] {
+    let (mut refilling, mut idle) = (Vec::new(), Vec::new());
+    for (topic_id, index, log) in image.remote_logs() {
+        if let Some(topic) = image.topic_by_id(topic_id)
+            && image.lacks_restored_records(topic_id, index)
+        {
+            let item = Item::partition(&topic.name, index).detail(format!("({} bytes)", log.bytes));
+            match image.needs_refill(topic_id, index) {
+                true => refilling.push(item),
+                false => idle.push(item),
+            }
+        }
+    }
+    [
+        Finding::note(
+            "RESTORE_REFILLING",
+            refilling,
+            "the replicas are downloading their older records. Until all have them, those depend \
+             on the archive",
+        ),
+        Finding::note(
+            "RESTORE_UNFINISHED",
+            idle,
+            "the older records of these restored partitions are only in the archive. `kuorum \
+             archive copy-inherited` brings them back to the replicas, from kuorum.version 5",
+        ),
+    ]
+}
+
+fn unsaved_deletion(admin: &Admin, image: &MetadataImage) -> Finding {
+    let now = admin.clock.wall();
+    let deletion = image.unsaved_deletion();
+    let recent = deletion.filter(|deletion| now.millis_since(deletion.at) < UNSAVED_DELETION_MS);
+    let topics = recent.into_iter().flat_map(|deletion| deletion.topics);
+    Finding::problem(
+        "ARCHIVE_MISSED_DELETION",
+        topics.map(|topic| Item::topic(&topic)),
+        "these topics were deleted without a complete restore point, so a restore lacks their \
+         newest records",
+        "if that was a mistake, see docs/operations.md#getting-deleted-records-back at once. This \
+         problem ends after ten minutes",
+    )
+}
+
 fn behind(archive: &Archive) -> Finding {
     let points = archive.point_status();
     let why = points.failure.as_deref();
@@ -152,7 +210,7 @@ fn behind(archive: &Archive) -> Finding {
         "ARCHIVE_BEHIND",
         (points.behind && archive.is_enabled()).then_some(why),
         format!("{newest}, so a disaster would lose more than three intervals"),
-        "a point needs the store, and a leader for every archived partition. Bring them back, or \
+        "a point needs the store, and a leader for the internal topics and those that transactions use. Bring them back, or \
          exclude a topic with archive.enable=false",
     )
 }

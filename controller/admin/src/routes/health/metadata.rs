@@ -8,6 +8,7 @@ use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
 use kuorum_rules::election::{effective_min_isr, manual_unclean_candidate};
+use kuorum_rules::lost_partitions::is_restorable;
 
 use super::Context;
 use super::finding::{Finding, Item, SAMPLE};
@@ -160,6 +161,7 @@ struct LeaderlessState {
     replicas: Vec<BrokerId>,
     unclean: bool,
     page_cache: bool,
+    is_restorable: bool,
 }
 
 fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
@@ -182,6 +184,7 @@ fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
             replicas: by_number(&partition.replicas),
             unclean: image.unclean_election_allowed(&topic.name),
             page_cache: image.durability(&topic.name) == Durability::PageCache,
+            is_restorable: is_restorable(image, topic, partition),
         };
         let name = (topic.name.clone(), index);
         states.entry(state).or_default().push(name);
@@ -210,6 +213,19 @@ fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
 
 impl LeaderlessState {
     fn to_reason(&self, image: &MetadataImage, found: &[(String, i32)]) -> Finding {
+        if self.is_restorable {
+            const COMMAND: &str = "kuorum archive restore-lost";
+            let items = found.iter();
+            return Finding::problem(
+                "LEADERLESS_PARTITIONS",
+                items.map(|(topic, index)| Item::partition(topic, *index).command(COMMAND)),
+                "every replica has started with an empty log",
+                format!(
+                    "if the old disks exist, put them back. Otherwise bring these partitions back \
+                     as of the newest restore point, with whole transactions: {COMMAND}"
+                ),
+            );
+        }
         let complete: Vec<BrokerId> = self.isr.iter().chain(&self.elr).copied().collect();
         let down: Vec<String> = complete
             .iter()

@@ -62,6 +62,7 @@ impl Bucket {
                 ..RemoteLog::default()
             }),
             tails: Vec::new(),
+            as_of: None,
         };
         let point = Point {
             id: PointId::new(Timestamp(0), sequence),

@@ -17,7 +17,7 @@ use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex};
 use tokio::time::{Instant, timeout};
 
-use super::rules::{self, Contents, Tails};
+use super::rules::{self, Contents, Older, Tails};
 use crate::archive::Archive;
 
 /// Longer than the longest pause, and than a broker's own waits in one step.
@@ -87,6 +87,7 @@ impl Attempt<'_> {
             rules::wanted(&after, &previous)
         });
         let mut wanted = wanted.await?;
+        let older = self.older_partitions(&image, brokers).await?;
         for broker in brokers {
             wanted.entry(*broker).or_default();
         }
@@ -104,7 +105,7 @@ impl Attempt<'_> {
         let (latest, previous) = (quorum.image(), Arc::clone(&self.previous));
         let built = compute(move || {
             let uploaded = uploaded.into_iter().flatten();
-            let contents = rules::assemble(&image, &latest, &previous, uploaded)?;
+            let contents = rules::assemble(&image, &latest, &previous, older, uploaded)?;
             Ok(build(id, is_requested, backup, contents))
         });
         let (point, tails) = built.await?;
@@ -113,6 +114,40 @@ impl Attempt<'_> {
             .await
             .map_err(|error| error.to_string())?;
         Ok((point.summary(), tails))
+    }
+
+    /// Returns the last contents of the offline partitions. Fails if a transaction may have written
+    /// to one of them since, because the point would have only part of it.
+    async fn older_partitions(
+        &self,
+        image: &MetadataImage,
+        brokers: &[BrokerId],
+    ) -> Result<Older, String> {
+        let offline = rules::offline(image);
+        let Some(((_, index), name)) = offline.first_key_value() else {
+            return Ok(Older::new());
+        };
+        let topics = offline.values().cloned().collect();
+        let mut unused = BTreeSet::new();
+        for reply in self
+            .send_all(brokers, &Step::CheckUnused { topics })
+            .await?
+        {
+            if let StepReply::Unused(coordinators) = reply {
+                unused.extend(coordinators);
+            }
+        }
+        rules::check_pause(image, image, &unused).map_err(|_| {
+            format!("{name}-{index} has no leader, and transactions have used an offline topic")
+        })?;
+        let newest = async {
+            match self.store.points(&self.archive.prefix()).await?.last() {
+                Some(listed) => self.store.point(listed).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        let newest = newest.await.map_err(|error| error.to_string())?;
+        Ok(rules::last_contents(&offline, newest.as_ref()))
     }
 
     /// Has the leaders record their ends. Returns the coordinators that were paused throughout.

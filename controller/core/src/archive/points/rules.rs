@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use kuorum_archive::{PointPartition, PointTopic};
+use kuorum_archive::{Point, PointPartition, PointTopic};
 use kuorum_metadata::archive::TailRange;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
-use kuorum_metadata::image::{MetadataImage, TopicImage};
+use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
 use kuorum_metadata::rpc::archive_points::{Step, UploadedPartition, WantedPartition};
-use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 /// The bounds of the time after which coordinators resume on their own.
 pub const MIN_PAUSE_LIMIT: Duration = Duration::from_millis(250);
@@ -24,6 +24,9 @@ type Key = (TopicId, PartitionIndex);
 
 /// The tails of the previous point, each with the leader epoch of its cut.
 pub type Tails = HashMap<Key, (LeaderEpoch, Vec<TailRange>)>;
+
+/// The earlier contents of the partitions that are offline.
+pub type Older = HashMap<Key, PointPartition>;
 
 /// Returns the limit for the pause after one that took `took`.
 pub fn next_pause_limit(limit: Duration, took: Duration) -> Duration {
@@ -52,8 +55,52 @@ fn archived(image: &MetadataImage) -> impl Iterator<Item = &TopicImage> {
     topics.filter(|topic| image.topic_archive(&topic.name).enabled)
 }
 
+/// Whether a point may have the earlier contents of those of a topic's partitions that are offline.
+fn may_be_older(image: &MetadataImage, topic: &TopicImage) -> bool {
+    image.supports_refills() && !is_internal_topic(&topic.name)
+}
+
+/// Returns the offline partitions that a point does not wait for, each with its topic's name.
+pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
+    let mut offline = BTreeMap::new();
+    for topic in archived(image).filter(|topic| may_be_older(image, topic)) {
+        for (&index, partition) in &topic.partitions {
+            if partition.leader.is_none() && image.pending_restore(topic.id, index).is_none() {
+                offline.insert((topic.id, index), topic.name.clone());
+            }
+        }
+    }
+    offline
+}
+
+/// Returns the contents of the `offline` partitions in the `newest` point.
+pub fn last_contents(offline: &BTreeMap<Key, String>, newest: Option<&Point>) -> Older {
+    let contents = |&(topic_id, index): &Key| {
+        let found = newest.and_then(|point| {
+            let topic = point.topics.iter().find(|topic| topic.id == topic_id)?;
+            let mut partitions = topic.partitions.iter();
+            let partition = partitions.find(|partition| partition.index == index)?;
+            Some(PointPartition {
+                as_of: partition.as_of.or(Some(point.id.taken_at())),
+                ..partition.clone()
+            })
+        });
+        let empty = || PointPartition {
+            index,
+            start: Offset::ZERO,
+            end: Offset::ZERO,
+            leader_epoch: LeaderEpoch(0),
+            remote: None,
+            tails: Vec::new(),
+            as_of: Some(Timestamp(0)),
+        };
+        ((topic_id, index), found.unwrap_or_else(empty))
+    };
+    offline.keys().map(contents).collect()
+}
+
 /// Returns the brokers that take part in a point, and the partitions that each must upload. Fails
-/// if a partition or a transaction coordinator is offline.
+/// if a partition that it must wait for is offline.
 pub fn wanted(
     image: &MetadataImage,
     previous: &Tails,
@@ -61,7 +108,8 @@ pub fn wanted(
     let mut wanted = BTreeMap::<BrokerId, Vec<WantedPartition>>::new();
     for topic in archived(image).chain(image.topic(TRANSACTION_STATE).map(|it| &**it)) {
         for (&index, partition) in &topic.partitions {
-            if image.pending_restore(topic.id, index).is_some() {
+            let is_skipped = partition.leader.is_none() && may_be_older(image, topic);
+            if is_skipped || image.pending_restore(topic.id, index).is_some() {
                 continue;
             }
             let offline = || format!("{}-{index} has no leader", topic.name);
@@ -159,6 +207,7 @@ pub fn assemble(
     image: &MetadataImage,
     latest: &MetadataImage,
     previous: &Tails,
+    mut older: Older,
     uploaded: impl IntoIterator<Item = UploadedPartition>,
 ) -> Result<Contents, String> {
     let uploaded = uploaded.into_iter().map(|it| ((it.topic_id, it.index), it));
@@ -168,6 +217,11 @@ pub fn assemble(
         let (mut partitions, mut is_complete) = (Vec::new(), true);
         for (&index, partition) in &topic.partitions {
             let (key, leader_epoch) = ((topic.id, index), partition.leader_epoch);
+            if let Some(partition) = older.remove(&key) {
+                is_complete = false;
+                partitions.push(partition);
+                continue;
+            }
             let incomplete = || format!("the upload of {}-{index} is incomplete", topic.name);
             let (start, end, remote, tails) =
                 if let Some(it) = image.pending_restore(topic.id, index) {
@@ -196,6 +250,7 @@ pub fn assemble(
                 leader_epoch,
                 remote,
                 tails,
+                as_of: None,
             });
         }
         if is_complete {

@@ -128,6 +128,7 @@ fn a_point_uploads_only_what_neither_chunks_nor_earlier_tails_hold() {
             &image,
             &image,
             &previous,
+            Older::new(),
             [UploadedPartition { tail, ..cut }],
         )
         .unwrap();
@@ -167,15 +168,15 @@ fn many_partitions_have_few_ranges_each() {
 #[test]
 fn only_a_deleted_topic_may_lack_records() {
     let (cut, none) = (image("a:1:0"), Tails::new());
-    assert!(assemble(&cut, &cut, &none, []).is_err());
+    assert!(assemble(&cut, &cut, &none, Older::new(), []).is_err());
     for tail in [None, Some(range("new", 6..9)), Some(range("new", 5..8))] {
         let partition = UploadedPartition {
             tail,
             ..uploaded(0, 5, 9)
         };
-        assert!(assemble(&cut, &cut, &none, [partition]).is_err());
+        assert!(assemble(&cut, &cut, &none, Older::new(), [partition]).is_err());
     }
-    let contents = assemble(&cut, &image(""), &none, []).unwrap();
+    let contents = assemble(&cut, &image(""), &none, Older::new(), []).unwrap();
     assert_eq!((contents.topics.len(), contents.deleted), (0, vec![TOPIC]));
 }
 
@@ -196,7 +197,7 @@ fn a_partition_that_is_being_restored_keeps_its_tails_and_needs_no_leader() {
         }],
     );
     assert!(wanted(&image, &Tails::new()).unwrap().is_empty());
-    let contents = assemble(&image, &image, &Tails::new(), []).unwrap();
+    let contents = assemble(&image, &image, &Tails::new(), Older::new(), []).unwrap();
     assert_eq!(contents.topics[0].partitions[0].tails, tails);
 }
 

@@ -1,0 +1,144 @@
+//! Brings partitions back from a restore point after all their replicas have lost their logs.
+//!
+//! Invariant: only an operator starts this, and it changes no partition of which a replica may
+//! still have records.
+
+use std::collections::BTreeSet;
+
+use kuorum_metadata::image::configs::TRANSACTION_STATE;
+use kuorum_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use kuorum_metadata::log_state::LogState;
+use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
+use kuorum_metadata::restore::TopicRestore;
+use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp, TopicId};
+
+use super::Decision;
+use crate::election::manual_unclean_candidate;
+use crate::restore::{ArchivedTopic, SourcePoint};
+
+/// What [`restore`] does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Each topic's origin, and its lost partitions.
+    pub topics: Vec<(TopicRestore, BTreeSet<PartitionIndex>)>,
+    pub warnings: Vec<String>,
+}
+
+/// Whether a restore point may bring a partition back.
+pub fn is_restorable(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    partition: &PartitionImage,
+) -> bool {
+    new_leader(image, partition).is_some()
+        && image.archive_url().is_some()
+        && image.mirror_topic(topic.id).is_none()
+        && (topic.name == TRANSACTION_STATE || image.topic_archive(&topic.name).enabled)
+}
+
+/// Returns the replica that would load a partition, if every replica has lost its log.
+fn new_leader(image: &MetadataImage, partition: &PartitionImage) -> Option<BrokerId> {
+    let is_empty = |replica: &BrokerId| partition.log_state(*replica) == LogState::Empty;
+    let is_lost = partition.leader.is_none() && partition.replicas.iter().all(is_empty);
+    manual_unclean_candidate(image, partition).filter(|_| is_lost)
+}
+
+/// Returns the topics that have a restorable partition.
+pub fn topics(image: &MetadataImage) -> BTreeSet<TopicId> {
+    let partitions = image.partitions();
+    let lost = partitions.filter(|(topic, _, partition)| is_restorable(image, topic, partition));
+    lost.map(|(topic, _, _)| topic.id).collect()
+}
+
+/// Elects a leader for each restorable partition that `archived` has, and makes it load that.
+pub fn restore(
+    image: &MetadataImage,
+    point: &SourcePoint,
+    archived: &[ArchivedTopic],
+    now: Timestamp,
+) -> Decision<Plan> {
+    let (mut records, mut plan) = (Vec::new(), Plan::default());
+    let mut survivors = BTreeSet::new();
+    for topic in image.topics() {
+        let saved = archived.iter().find(|saved| saved.id == topic.id);
+        let mut restored = BTreeSet::new();
+        for (&index, partition) in &topic.partitions {
+            let name = format!("{}-{index}", topic.name);
+            if !is_restorable(image, topic, partition) {
+                survivors.extend(
+                    new_leader(image, partition)
+                        .is_none()
+                        .then_some(&topic.name),
+                );
+            } else if topic.name == TRANSACTION_STATE {
+                records.extend(election(image, topic.id, index, partition));
+            } else if let Some(saved) = saved.and_then(|saved| saved.partitions.get(index as usize))
+            {
+                let tiered = !point.image.topic_archive(&topic.name).compacted;
+                records.extend(election(image, topic.id, index, partition));
+                records.extend(saved.records(topic.id, index, tiered));
+                restored.insert(index);
+                let (end, log) = (saved.pending.end, image.remote_log(topic.id, index));
+                plan.warnings
+                    .extend(log.filter(|log| log.end > end).map(|log| {
+                        format!(
+                            "{name} loses its archived records from offset {end} to {}",
+                            log.end
+                        )
+                    }));
+            } else {
+                plan.warnings.push(format!(
+                    "{name} is not in the restore point, and needs an unclean election"
+                ));
+            }
+        }
+        if let Some(saved) = saved.filter(|_| !restored.is_empty()) {
+            let mut origin = saved.describe(point, now);
+            origin.refills = image.supports_refills();
+            for (index, range) in (0..).zip(&mut origin.ranges) {
+                if !restored.contains(&index) {
+                    *range = Offset::ZERO..Offset::ZERO;
+                }
+            }
+            records.push(MetadataRecord::TopicRestore(origin.clone()));
+            plan.topics.push((origin, restored));
+        }
+    }
+    if !survivors.is_empty() && !records.is_empty() {
+        let others = survivors.len();
+        plan.warnings.push(format!(
+            "{others} topic(s) have partitions that survived and are not rewound. A transaction \
+             since the point that wrote to both kinds is split, and groups' offsets may not fit \
+             the records"
+        ));
+    }
+    Decision {
+        records,
+        response: plan,
+    }
+}
+
+fn election(
+    image: &MetadataImage,
+    topic_id: TopicId,
+    index: PartitionIndex,
+    partition: &PartitionImage,
+) -> Option<MetadataRecord> {
+    let (leader, epoch) = (new_leader(image, partition)?, partition.leader_epoch.next());
+    let mut unfilled = partition.replicas.clone();
+    unfilled.retain(|replica| *replica != leader);
+    let (partition_epoch, cause) = (
+        partition.partition_epoch.next(),
+        "restored from the archive",
+    );
+    Some(MetadataRecord::PartitionChange(PartitionChange {
+        leader: Some(Some(leader)),
+        leader_epoch: Some(epoch),
+        isr: Some(vec![leader]),
+        leader_recovery_state: Some(LeaderRecoveryState::Recovered),
+        last_known_elr: Some(Vec::new()),
+        unfilled: Some(unfilled),
+        last_unclean_epoch: Some(epoch),
+        ..PartitionChange::of(topic_id, index, partition_epoch, cause)
+    }))
+}
