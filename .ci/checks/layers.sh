@@ -22,7 +22,7 @@ kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-stor
 kuorum-archive: kuorum-protocol kuorum-security kuorum-metadata kuorum-transport kuorum-mutations
 kuorum-schema: kuorum-metadata kuorum-transport
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
-kuorum-cli: kuorum-schema kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
+kuorum-cli: kuorum-archive kuorum-schema kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
 kuorum-controller-core: kuorum-admin-api kuorum-archive kuorum-client kuorum-coordinator kuorum-metadata kuorum-mutations kuorum-process kuorum-protocol kuorum-rules kuorum-security kuorum-storage kuorum-transport
 kuorum-controller-admin: kuorum-admin-api kuorum-archive kuorum-client kuorum-controller-core kuorum-metadata kuorum-process kuorum-protocol kuorum-rules kuorum-security kuorum-storage kuorum-transport
 kuorum-controller: kuorum-archive kuorum-controller-admin kuorum-controller-core kuorum-metadata kuorum-process kuorum-storage kuorum-transport

@@ -1,6 +1,6 @@
 //! HTTP client for the admin API.
 //!
-//! Invariant: all retries share one deadline. A request that may have been executed is retried only
+//! Invariant: retries share one deadline, until a request succeeds. A request that may have been executed is retried only
 //! if repeating it is harmless.
 
 mod addresses;
@@ -11,6 +11,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use kuorum_admin_api::{BASE_PATH, FieldError, Page, Problem};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Method, Response, StatusCode};
 use serde::Serialize;
@@ -35,7 +36,8 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Admin {
     addresses: Vec<String>,
     http: Http,
-    deadline: Instant,
+    /// Unset until a request begins, so that neither a prompt nor a long job uses the timeout up.
+    deadline: Mutex<Option<Instant>>,
     timeout: Duration,
 }
 
@@ -46,7 +48,7 @@ impl Admin {
         Ok(Self {
             addresses,
             http: Http::new(global),
-            deadline: Instant::now() + timeout,
+            deadline: Mutex::default(),
             timeout,
         })
     }
@@ -189,7 +191,7 @@ impl Admin {
         let mut reported = false;
         let mut turn = turn;
         loop {
-            let left = self.deadline.saturating_duration_since(Instant::now());
+            let left = self.time_left();
             if left.is_zero() {
                 return Err(Failure::unreachable(format!(
                     "no stream within {:?}: {attempts}",
@@ -251,7 +253,7 @@ impl Admin {
             round += 1;
             let mut pause = RETRY_BACKOFF;
             for (at, address) in self.addresses.iter().enumerate() {
-                let left = self.deadline.saturating_duration_since(Instant::now());
+                let left = self.time_left();
                 if left.is_zero() {
                     return Err(Failure::unreachable(format!(
                         "no answer within {:?}: {attempts}{}",
@@ -273,7 +275,7 @@ impl Admin {
                     }
                     continue;
                 }
-                let left = self.deadline.saturating_duration_since(Instant::now());
+                let left = self.time_left();
                 let others = self.addresses.len() > 1;
                 let wait = match others && method == Method::GET {
                     true => attempt_timeout.min(left),
@@ -303,6 +305,7 @@ impl Admin {
                     }
                 };
                 if response.status().is_success() {
+                    *self.deadline.lock() = None;
                     return Ok(response);
                 }
                 let status = response.status();
@@ -321,7 +324,7 @@ impl Admin {
                     .retry_after_ms
                     .map_or(RETRY_BACKOFF, Duration::from_millis);
             }
-            let left = self.deadline.saturating_duration_since(Instant::now());
+            let left = self.time_left();
             if attempts.is_tls_failure() {
                 return Err(Failure::refused(attempts.to_string()));
             }
@@ -337,10 +340,16 @@ impl Admin {
         }
     }
 
+    fn time_left(&self) -> Duration {
+        let now = Instant::now();
+        let deadline = *self.deadline.lock().get_or_insert(now + self.timeout);
+        deadline.saturating_duration_since(now)
+    }
+
     /// Tells the user that the command is still retrying, at most once. The note appears after a
     /// second, or sooner if connecting has failed at every address.
     fn explain(&self, attempts: &Attempts, reported: &mut bool) {
-        let left = self.deadline.saturating_duration_since(Instant::now());
+        let left = self.time_left();
         if *reported
             || !(attempts.none_connected() || self.timeout.saturating_sub(left) >= NOTE_DELAY)
         {

@@ -171,11 +171,16 @@ pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
 /// Prompts for confirmation unless `yes` is set. Fails without prompting if stdin is not a
 /// terminal.
 pub(crate) fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
-    if yes {
-        return Ok(());
+    match yes {
+        true => Ok(()),
+        false => confirm_with(prompt, "--yes"),
     }
+}
+
+/// Asks for confirmation. Without a terminal, fails and names the `flag` that gives it.
+pub(crate) fn confirm_with(prompt: &str, flag: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("{prompt} Add --yes to continue.")));
+        return Err(Failure::usage(format!("{prompt} Add {flag} to continue.")));
     }
     let prompt = visible(prompt);
     let _ = write!(io::stderr().lock(), "{prompt} Continue? [y/N] ");

@@ -1,5 +1,8 @@
 //! `kuorum archive`: the state of the archive and its restore points.
 
+mod direct;
+mod lost;
+
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -8,6 +11,7 @@ use kuorum_admin_api::{
 };
 use reqwest::Method;
 
+use self::direct::Location;
 use super::balancer::size;
 use super::status::print_health;
 use crate::Global;
@@ -21,13 +25,16 @@ const VERIFY: &str = "/archive/verify";
 const COPY: &str = "/archive/copy";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_PER_NOTE: u64 = 20;
+const REFILL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After this many polls of an unhealthy archive without progress, the command stops waiting.
+const MAX_FAILING_POLLS: u32 = 30;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Archive {
     /// Show the store, the age of the newest restore point, and what fails
     Status,
     /// List the restore points, oldest first
-    Points,
+    Points(Location),
     /// Write a restore point now
     CreatePoint,
     /// Read every object of a restore point, and check its checksums and offsets
@@ -35,17 +42,21 @@ pub(crate) enum Archive {
         /// The restore point; by default the newest
         #[arg(long, value_name = "ID")]
         point: Option<String>,
+        #[command(flatten)]
+        location: Location,
     },
-    /// After a restore, copy the earlier cluster's objects into this cluster's archive
+    /// Finish restores: bring older records back to the replicas, and copy inherited objects
     CopyInherited,
+    /// Bring back the partitions whose replicas have all lost their logs, as of a restore point
+    RestoreLost(lost::RestoreLost),
 }
 
 impl Archive {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let admin = Admin::new(global)?;
+        let admin = || Admin::new(global);
         match self {
             Self::Status => {
-                let status: ArchiveStatus = admin.get("/archive").await?;
+                let status: ArchiveStatus = admin()?.get("/archive").await?;
                 match global.output == Output::Json {
                     true => json(&status)?,
                     false => print_status(&status)?,
@@ -55,8 +66,11 @@ impl Archive {
                     false => Err(Failure::partial("the archive is not healthy")),
                 }
             }
-            Self::Points => {
-                let points: Vec<RestorePoint> = admin.list(POINTS).await?;
+            Self::Points(location) => {
+                let points: Vec<RestorePoint> = match location.open()? {
+                    Some(store) => direct::points(&store).await?,
+                    None => admin()?.list(POINTS).await?,
+                };
                 if global.output == Output::Json {
                     return json(&points);
                 }
@@ -67,24 +81,82 @@ impl Archive {
                 )
             }
             Self::CreatePoint => {
-                let point: RestorePoint = admin.post(POINTS).await?;
+                let point: RestorePoint = admin()?.post(POINTS).await?;
                 match global.output == Output::Json {
                     true => json(&point),
                     false => print_line(&format!("wrote restore point {}", point.id)),
                 }
             }
-            Self::Verify { point } => {
-                let request = VerifyArchive { point };
-                let job: ArchiveJob = admin.send(Method::POST, VERIFY, &request).await?;
+            Self::Verify { point, location } => {
+                let job = match location.open()? {
+                    Some(store) => direct::verify(&store, point.as_deref()).await?,
+                    None => verify(&admin()?, &VerifyArchive { point, topic: None }).await?,
+                };
                 let done = format!("restore point {} is intact", or_dash(job.point.as_ref()));
-                report(global, &wait(&admin, VERIFY, job).await?, &done)
+                report(global, &job, &done)
             }
             Self::CopyInherited => {
-                let job = admin.post(COPY).await?;
-                let done = "all inherited objects are in this cluster's archive";
-                report(global, &wait(&admin, COPY, job).await?, done)
+                let admin = admin()?;
+                let job = wait(&admin, COPY, admin.post(COPY).await?).await?;
+                if job.problem_count == 0 {
+                    await_refills(&admin).await?;
+                }
+                report(global, &job, "the restores are finished")
             }
+            Self::RestoreLost(command) => command.run(global).await,
         }
+    }
+}
+
+async fn verify(admin: &Admin, request: &VerifyArchive) -> Result<ArchiveJob, Failure> {
+    let job = admin.send(Method::POST, VERIFY, request).await?;
+    wait(admin, VERIFY, job).await
+}
+
+/// Takes a point, and fails unless its copy of `topic` is intact.
+pub(crate) async fn verify_topic(global: &Global, topic: &str) -> Result<(), Failure> {
+    let admin = Admin::new(global)?;
+    let point: RestorePoint = admin.post(POINTS).await?;
+    let request = VerifyArchive {
+        point: Some(point.id),
+        topic: Some(topic.to_owned()),
+    };
+    match verify(&admin, &request).await?.problems.first() {
+        None => Ok(()),
+        Some(problem) => Err(Failure::refused(format!(
+            "{problem}\nNothing was changed. What the replicas have is uploaded again, so try \
+             again in a minute"
+        ))),
+    }
+}
+
+/// Waits until the replicas have their older records, or one of them cannot get those.
+async fn await_refills(admin: &Admin) -> Result<(), Failure> {
+    let (mut shown, mut failing_polls) = (0, 0);
+    loop {
+        let status: ArchiveStatus = admin.get("/archive").await?;
+        let left = status.refilling_partitions;
+        if left == 0 {
+            return Ok(());
+        }
+        if left != shown {
+            note(&format!(
+                "{} still refilling",
+                counted(left, "partition", "partitions")
+            ));
+            (shown, failing_polls) = (left, 0);
+        }
+        failing_polls = if status.health.healthy {
+            0
+        } else {
+            failing_polls + 1
+        };
+        if failing_polls > MAX_FAILING_POLLS {
+            return Err(Failure::partial(
+                "the refill has not finished, and goes on in the cluster: see `kuorum archive status`",
+            ));
+        }
+        tokio::time::sleep(REFILL_POLL_INTERVAL).await;
     }
 }
 
@@ -111,6 +183,12 @@ fn print_status(status: &ArchiveStatus) -> Result<(), Failure> {
             ArchiveSourceState::Unneeded => "is no longer needed by this cluster".to_owned(),
         };
         field("inherited", format!("{} {state}", source.prefix))?;
+    }
+    if status.refilling_partitions > 0 {
+        field(
+            "refilling",
+            counted(status.refilling_partitions, "partition", "partitions"),
+        )?;
     }
     print_health(&status.health)
 }

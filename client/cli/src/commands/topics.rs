@@ -23,7 +23,9 @@ use crate::admin::{Admin, percent_encoded};
 use crate::failure::{Exit, Failure};
 use crate::kafka_admin::{KafkaAdmin, already_exists};
 use crate::key_values;
-use crate::output::{Output, confirm, counted, json, list, note, or_dash, print_line, table};
+use crate::output::{
+    Output, confirm, confirm_with, counted, json, list, note, or_dash, print_line, table,
+};
 use crate::time;
 
 /// Create, list, describe, delete and grow topics
@@ -107,6 +109,9 @@ pub(crate) struct Delete {
     /// The topics' names
     #[arg(required = true)]
     names: Vec<String>,
+    /// Delete an archived topic even if no restore point can be taken of its newest records
+    #[arg(long)]
+    without_point: bool,
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
@@ -194,12 +199,23 @@ impl Backend {
         Ok(Self::Controllers(local))
     }
 
-    async fn delete(&self, name: &str) -> Result<(), Failure> {
+    async fn delete(&self, name: &str, without_point: bool) -> Result<(), Failure> {
         match self {
             Self::Controllers(admin) => {
-                admin
-                    .delete(&format!("/topics/{}", percent_encoded(name)))
-                    .await
+                let path = format!("/topics/{}", percent_encoded(name));
+                if !without_point {
+                    match admin.delete(&format!("{path}?require_point=true")).await {
+                        Err(failure) if failure.message.starts_with("POLICY_VIOLATION") => {
+                            note(&format!("{name}: {}", failure.message));
+                            let prompt = "The topic can be deleted without a restore point.";
+                            confirm_with(prompt, "--without-point")?;
+                        }
+                        // Older controllers do not know the parameter.
+                        Err(failure) if failure.message.starts_with("INVALID_QUERY") => {}
+                        result => return result,
+                    }
+                }
+                admin.delete(&path).await
             }
             Self::Brokers(kafka) => Ok(kafka.delete_topic(name).await?),
         }
@@ -658,7 +674,7 @@ impl Delete {
         confirm(&prompt, self.yes)?;
         let mut failures = Vec::new();
         for name in &self.names {
-            match backend.delete(name).await {
+            match backend.delete(name, self.without_point).await {
                 Ok(()) => print_line(&format!("{name} deleted"))?,
                 Err(failure) => {
                     note(&format!("{name}: {}", failure.message));

@@ -30,6 +30,9 @@ pub(crate) struct Recover {
     /// Continue even though objects are missing from the archive
     #[arg(long)]
     allow_missing: bool,
+    /// Leave the older records of a restore in the archive, instead of downloading and copying them
+    #[arg(long)]
+    rehearsal: bool,
     /// Only show the plan
     #[arg(long)]
     dry_run: bool,
@@ -44,6 +47,7 @@ impl Recover {
             topic_ids: self.topic_id,
             without_brokers: self.without_broker,
             allow_missing: self.allow_missing,
+            rehearsal: self.rehearsal,
             confirm: None,
         };
         let earlier: Result<RestoreProgress, _> = Admin::new(global)?.get(PROGRESS).await;
@@ -110,7 +114,8 @@ async fn report(global: &Global, with_json: bool) -> Result<(), Failure> {
     note(
         "The cluster is restored. Offsets from each partition's end on are used again, so restart \
          the clients and correct offsets that they store elsewhere. Check `kuorum status`, set any \
-         retention that was lifted, and add the other controllers.",
+         retention that was lifted, and add the other controllers. Keep the archive that it was \
+         restored from for as long as `kuorum archive status` says.",
     );
     restore_progress::check_complete(&report.topics)
 }

@@ -8,6 +8,7 @@ use kuorum_admin_api::{RestoreProgress, TopicRestorePlan, TopicRestoreRequest};
 use reqwest::Method;
 
 use crate::admin::{Admin, percent_encoded};
+use crate::commands::archive;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, counted, fail_on_closed_pipe, json, note, print_line};
 use crate::{Global, restore_progress, time};
@@ -27,6 +28,9 @@ pub(super) struct FromArchive {
     /// Continue even though objects are missing from the archive
     #[arg(long)]
     allow_missing: bool,
+    /// Leave the older records in the archive, instead of bringing them back to the replicas
+    #[arg(long)]
+    rehearsal: bool,
     /// Only show what would be restored
     #[arg(long)]
     dry_run: bool,
@@ -50,6 +54,7 @@ impl FromArchive {
             replace: None,
             keep_existing_as: self.keep_existing_as.clone(),
             allow_missing: self.allow_missing,
+            rehearsal: self.rehearsal,
             dry_run: true,
         };
         let plan = send(name, &request, global).await?;
@@ -64,6 +69,13 @@ impl FromArchive {
         confirm(&format!("Topic {target} will be restored."), self.yes)?;
         (request.point, request.replace) = (Some(plan.topic.point), plan.replaces);
         request.dry_run = false;
+        if self.keep_existing_as.is_some() {
+            // The controller repeats this only for what is written meanwhile.
+            note(&format!(
+                "checking the archive's copy of the existing {target}"
+            ));
+            archive::verify_topic(global, target).await?;
+        }
         send(name, &request, global).await?;
         self.finish(target, global).await
     }

@@ -1,0 +1,149 @@
+//! Lists and verifies restore points in the store itself, without a cluster.
+//!
+//! Invariant: the store is only read.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kuorum_admin_api::{ArchiveJob, RestorePoint};
+use kuorum_archive::{ArchiveError, Observer, PointRef, Store};
+use kuorum_metadata::config_def::{ArchiveConfig, RawConfig};
+use kuorum_transport::{Clock, read_external};
+use parking_lot::Mutex;
+
+use crate::failure::Failure;
+use crate::output::note;
+
+const MAX_PROBLEMS: usize = 100;
+const OBJECTS_PER_NOTE: u64 = 200;
+
+#[derive(Debug, Args)]
+pub(crate) struct Location {
+    /// Read the archive at this URL instead of asking a cluster: s3://BUCKET/PATH or file:///PATH
+    #[arg(long, value_parser = ArchiveConfig::parse_url)]
+    url: Option<String>,
+    /// A file with the archive.* settings to read it with, such as a node's; it may give the URL
+    #[arg(long, value_name = "FILE")]
+    archive_config: Option<PathBuf>,
+}
+
+impl Location {
+    /// Returns `None` if the command is for a cluster.
+    pub(super) fn open(&self) -> Result<Option<Store>, Failure> {
+        let mut config = ArchiveConfig::default();
+        if let Some(path) = &self.archive_config {
+            let failure = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+            let bytes = std::fs::read(path).map_err(|error| failure(error.to_string()))?;
+            let raw = RawConfig::read(&bytes).map_err(|error| failure(error.to_string()))?;
+            let loaded = ArchiveConfig::load_with(&raw, &read_external);
+            config = loaded.map_err(|errors| failure(errors.to_string()))?;
+            if config.url.is_none() && self.url.is_none() {
+                return Err(failure("it has no archive.url, so give --url".to_owned()));
+            }
+        }
+        let Some(url) = self.url.clone().or(config.url.take()) else {
+            return Ok(None);
+        };
+        if url.starts_with("s3://") && config.credentials.is_none() {
+            let message = "S3 needs --archive-config FILE, with archive.credentials in it";
+            return Err(Failure::usage(message));
+        }
+        config.url = Some(url);
+        Ok(Some(Store::new(&config, None, Clock::system()).uncached()))
+    }
+}
+
+/// Returns the points of each quorum that has any, with its prefix.
+async fn listed(store: &Store) -> Result<Vec<(String, Vec<PointRef>)>, Failure> {
+    let mut quorums = Vec::new();
+    for prefix in store.prefixes().await.map_err(failure)? {
+        let points = store.points(&prefix).await.map_err(failure)?;
+        quorums.extend((!points.is_empty()).then_some((prefix, points)));
+    }
+    if quorums.is_empty() {
+        let url = store.url().unwrap_or_default();
+        return Err(Failure::refused(format!("{url} holds no restore point")));
+    }
+    Ok(quorums)
+}
+
+pub(super) async fn points(store: &Store) -> Result<Vec<RestorePoint>, Failure> {
+    let (quorums, mut all) = (listed(store).await?, Vec::new());
+    for (prefix, points) in &quorums {
+        if let [.., newest] = &points[..]
+            && quorums.len() > 1
+        {
+            note(&format!("the points of {prefix} end with {}", newest.id));
+        }
+        all.extend(points.iter().map(|point| RestorePoint {
+            id: point.id.to_string(),
+            taken_at_ms: point.id.taken_at().0,
+            reason: point.reason.name().to_owned(),
+        }));
+    }
+    Ok(all)
+}
+
+pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<ArchiveJob, Failure> {
+    let quorums = listed(store).await?;
+    let is_wanted = |point: &&PointRef| wanted.is_none_or(|id| point.id.to_string() == id.trim());
+    let found = Vec::from_iter(
+        (quorums.iter())
+            .filter_map(|(prefix, points)| Some((prefix, points.iter().rfind(is_wanted)?))),
+    );
+    let [(prefix, listed)] = found[..] else {
+        return Err(Failure::refused(match wanted {
+            Some(id) => format!("there is no restore point {id}"),
+            None => "several quorums have written restore points there: choose one with --point"
+                .to_owned(),
+        }));
+    };
+    let store = store.with_retries();
+    let (point, backup) = store.point_with_backup(listed).await.map_err(failure)?;
+    let url = store.url().unwrap_or_default();
+    for (source, location) in backup.image.archive_locations_at(prefix, url) {
+        // The point's own objects are not read with the settings for inherited ones.
+        if source != *prefix && location != url {
+            store.add_source(&source, &location);
+        }
+    }
+    let progress = Progress(Mutex::new(ArchiveJob {
+        point: Some(listed.id.to_string()),
+        finished: true,
+        ..ArchiveJob::default()
+    }));
+    progress.intact(&listed.key, listed.size);
+    if let Err(error) = store.verify(point.topics, &progress).await {
+        progress.failed(error.to_string(), None);
+    }
+    Ok(progress.0.into_inner())
+}
+
+fn failure(error: ArchiveError) -> Failure {
+    match error {
+        error if error.is_transient() => Failure::unreachable(error.to_string()),
+        error if error.is_loss() => Failure::partial(error.to_string()),
+        error => Failure::refused(error.to_string()),
+    }
+}
+
+struct Progress(Mutex<ArchiveJob>);
+
+impl Observer for Progress {
+    fn intact(&self, _: &str, bytes: u64) {
+        let mut job = self.0.lock();
+        job.objects += 1;
+        job.bytes += bytes;
+        if job.objects.is_multiple_of(OBJECTS_PER_NOTE) {
+            note(&format!("{} so far", super::progress(&job)));
+        }
+    }
+
+    fn failed(&self, text: String, _: Option<&ArchiveError>) {
+        let mut job = self.0.lock();
+        job.problem_count += 1;
+        if job.problems.len() < MAX_PROBLEMS {
+            job.problems.push(text);
+        }
+    }
+}
