@@ -6,6 +6,7 @@ import sys
 import clients
 import cluster
 import failures
+import restores
 from bucket import open_bucket
 from check import check, end
 
@@ -14,6 +15,8 @@ PARTS = {
     "outages": failures.outages,
     "settings": failures.settings,
     "objects": failures.objects,
+    # Last, because it replaces the cluster.
+    "restores": restores.run,
 }
 
 

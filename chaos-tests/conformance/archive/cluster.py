@@ -3,7 +3,7 @@
 import json
 import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -38,13 +38,22 @@ def control(*arguments: str) -> None:
 def restart(settings: dict[str, str], nodes: str = "*") -> None:
     """Restarts the cluster, with new settings on the nodes whose names match `nodes`."""
     control("down")
-    settings = SETTINGS | settings
+    configure(SETTINGS | settings, nodes)
+    start()
+
+
+def configure(settings: Mapping[str, str | None], nodes: str = "*") -> None:
+    """Changes the nodes' files. `None` removes a setting."""
+    added = [f"{key}={value}" for key, value in settings.items() if value is not None]
     for file in DIRECTORY.glob(f"{nodes}/*.properties"):
         lines = [it for it in file.read_text().splitlines() if it.split("=")[0] not in settings]
-        file.write_text("\n".join(lines + [f"{key}={value}" for key, value in settings.items()]))
+        file.write_text("\n".join(lines + added))
+
+
+def start(controllers: str = "123") -> None:
     # `up` would wait until the archive is healthy.
-    for role in ("controller", "broker"):
-        for node in "123":
+    for role, nodes in (("controller", controllers), ("broker", "123")):
+        for node in nodes:
             control("start", role, node)
 
 

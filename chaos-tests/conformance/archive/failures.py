@@ -13,12 +13,13 @@ from topics import BOOTSTRAP, TIMEOUT, Record, Topics, write
 
 
 class Log:
-    """A tiered topic whose first records are only in the bucket."""
+    """A topic and its records. If it is tiered, the first of them are only in the bucket."""
 
-    def __init__(self, kind: str) -> None:
-        self.name = Topics("archive").create(kind, cluster.TIERED)
+    def __init__(self, kind: str, *, is_tiered: bool = True) -> None:
+        self.name = Topics("archive").create(kind, cluster.TIERED if is_tiered else {})
         self.written: list[Record] = []
-        cluster.wait_until_remote(self.name, self.append())
+        if is_tiered:
+            cluster.wait_until_remote(self.name, self.append())
 
     def append(self, count: int = 30) -> int:
         """Writes several segments, and returns the first new offset."""

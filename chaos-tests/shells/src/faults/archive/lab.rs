@@ -365,7 +365,12 @@ impl ArchiveLab {
 
     /// Confirms the plan once it has every broker, and returns it.
     pub(super) async fn confirm_recovery(&self) -> Result<Value> {
-        let post = async |body: Value| {
+        self.confirm(false).await
+    }
+
+    pub(super) async fn confirm(&self, is_rehearsal: bool) -> Result<Value> {
+        let post = async |mut body: Value| {
+            body["rehearsal"] = is_rehearsal.into();
             self.operator
                 .call(Method::POST, "/cluster/recovery", Some(&body))
                 .await

@@ -1,6 +1,10 @@
 //! The archive in a whole cluster, on an object store in memory.
 
 pub(super) mod cases;
+#[cfg(test)]
+mod disaster_tests;
+#[cfg(test)]
+mod finishing_tests;
 mod lab;
 #[cfg(test)]
 mod load_tests;

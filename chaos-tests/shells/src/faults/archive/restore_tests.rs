@@ -21,7 +21,7 @@ use crate::faults::setup::MACHINES;
 use crate::faults::workload::{MAX_PAUSE, POLL};
 use crate::firewall::Rule;
 
-async fn commit(member: &mut GroupConsumer, topic: &str, offset: i64) -> Result<()> {
+pub(super) async fn commit(member: &mut GroupConsumer, topic: &str, offset: i64) -> Result<()> {
     let offsets = BTreeMap::from([(TopicPartition::new(topic, 0), offset)]);
     Ok(member.commit_offsets(offsets, MAX_PAUSE).await?)
 }
@@ -40,7 +40,7 @@ async fn next_offset(member: &mut GroupConsumer) -> Result<i64> {
 }
 
 /// Creates a topic with 30 records, and returns them and a member of `group` that has committed 20.
-async fn consumed(
+pub(super) async fn consumed(
     lab: &ArchiveLab,
     group: &str,
     topic: &str,
@@ -54,19 +54,19 @@ async fn consumed(
     Ok((written, member))
 }
 
-async fn delete(lab: &ArchiveLab) -> Result<()> {
+pub(super) async fn delete(lab: &ArchiveLab) -> Result<()> {
     let answer = lab.operator.call(Method::DELETE, "/topics/t", None).await;
     ensure!(lab.cluster.active()?.1.topic("t").is_none(), "{answer:?}");
     Ok(())
 }
 
-async fn restore(lab: &ArchiveLab, body: Value) -> Result<Value> {
+pub(super) async fn restore(lab: &ArchiveLab, body: Value) -> Result<Value> {
     lab.operator
         .call(Method::POST, "/topics/t/restore", Some(&body))
         .await
 }
 
-async fn report(lab: &ArchiveLab, topic: &str) -> Result<Value> {
+pub(super) async fn report(lab: &ArchiveLab, topic: &str) -> Result<Value> {
     eventually(SETTLE, async || {
         let progress = lab
             .operator
@@ -78,7 +78,7 @@ async fn report(lab: &ArchiveLab, topic: &str) -> Result<Value> {
     .await
 }
 
-fn refused<T>(result: Result<T>, text: &str) -> Result<()> {
+pub(super) fn refused<T>(result: Result<T>, text: &str) -> Result<()> {
     let error = result
         .err()
         .with_context(|| format!("not refused with {text}"))?;

@@ -238,7 +238,7 @@ fn the_old_prefix_can_go_once_its_objects_are_copied() {
             }
             _ => Fault::None,
         });
-        lab.confirm_recovery().await?;
+        lab.confirm(true).await?;
         lab.operator.wait_for_finding("ARCHIVE_INHERITED").await?;
         let mut originals = lab.bucket().objects();
         originals.retain(|url, _| url.ends_with(".chunk") || url.ends_with(".tail"));
@@ -282,7 +282,7 @@ fn the_old_prefix_can_go_once_its_objects_are_copied() {
 }
 
 /// Creates a topic whose first records are only in the archive.
-async fn fill(lab: &ArchiveLab) -> Result<Vec<(i64, String)>> {
+pub(super) async fn fill(lab: &ArchiveLab) -> Result<Vec<(i64, String)>> {
     lab.operator.create_topic(TOPIC, &tiered()).await?;
     let written = lab.produce(TOPIC, 60).await?;
     lab.wait_until_remote(TOPIC, 20).await?;
@@ -294,7 +294,7 @@ async fn one_pass(lab: &ArchiveLab) -> Result<()> {
 }
 
 /// Returns the job's problems.
-async fn copy_inherited(lab: &ArchiveLab) -> Result<Value> {
+pub(super) async fn copy_inherited(lab: &ArchiveLab) -> Result<Value> {
     lab.operator.post("/archive/copy", &json!({})).await?;
     eventually(SETTLE, async || {
         let job = lab.operator.get("/archive/copy").await?;
@@ -311,7 +311,11 @@ async fn restart_active(lab: &ArchiveLab) -> Result<()> {
     Ok(())
 }
 
-async fn restart_with_url(lab: &ArchiveLab, machines: &[Machine], url: &str) -> Result<()> {
+pub(super) async fn restart_with_url(
+    lab: &ArchiveLab,
+    machines: &[Machine],
+    url: &str,
+) -> Result<()> {
     lab.cluster.cut_power(machines).await;
     for machine in machines {
         let mut node = lab.cluster.node(*machine);
@@ -321,7 +325,7 @@ async fn restart_with_url(lab: &ArchiveLab, machines: &[Machine], url: &str) -> 
     lab.operator.wait_until_in_sync().await
 }
 
-async fn wait_for_status(lab: &ArchiveLab, text: &str) -> Result<()> {
+pub(super) async fn wait_for_status(lab: &ArchiveLab, text: &str) -> Result<()> {
     eventually(2 * SETTLE, async || {
         let status = lab.operator.get("/archive").await?.to_string();
         ensure!(status.contains(text), "no {text} in {status}");

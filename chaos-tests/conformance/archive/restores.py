@@ -1,0 +1,157 @@
+"""The documented restores, with default settings. MB is the size of the topic."""
+
+import os
+import shlex
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from urllib.parse import quote
+from xml.etree import ElementTree
+
+import cluster
+from bucket import Bucket
+from check import check, equal
+from failures import Log
+from waiting import wait_for
+
+MEGABYTES = int(os.environ.get("MB") or 2000)
+# Long enough to transfer the topic several times.
+TIMEOUT = 120 + MEGABYTES
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+MANUAL = (DOCS / "archive.md").read_text() + (DOCS / "recovery.md").read_text()
+PROGRAMS = Path(os.environ["KUORUM"]).parent
+MOVED, OWN = "moved", "restored"
+
+
+def documented(command: str, *extra: str, values: dict[str, str] | None = None) -> None:
+    """Runs a command from the docs, with `values` in place of its examples."""
+    assert command in MANUAL, f"the docs do not have `{command}`"
+    program, *words = [(values or {}).get(word, word) for word in shlex.split(command)]
+    done = subprocess.run(
+        [PROGRAMS / program, *words, *extra],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT,
+    )
+    cluster.answers.append(done.stdout + done.stderr)
+    assert done.returncode == 0, f"{command}: {cluster.answers[-1]}"
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    wait_for(what, condition, timeout=TIMEOUT, interval=1, describe=lambda _: cluster.status())
+
+
+def wait_until_finished(log: Log) -> None:
+    notes = ("RESTORE_REFILLING", "ARCHIVE_INHERITED", "ARCHIVE_UNCHECKED")
+    wait_until("it is finished", lambda: not any(note in cluster.status() for note in notes))
+    equal(cluster.local_starts(log.name), [0, 0, 0], "the replicas' first offsets")
+
+
+def create_point() -> None:
+    wait_until("a point", lambda: cluster.kuorum("archive", "create-point").returncode == 0)
+
+
+def assert_read(log: Log) -> None:
+    equal(log.read(TIMEOUT), log.written, "records")
+
+
+def keys(bucket: Bucket, path: str) -> list[str]:
+    found: list[str] = []
+    while True:
+        after = quote(found[-1] if found else path, safe="")
+        listing = bucket.call("GET", f"/kuorum?list-type=2&prefix={path}%2F&start-after={after}")
+        page = [key.text or "" for key in ElementTree.fromstring(listing).iterfind(".//{*}Key")]
+        if not page:
+            return found
+        found += page
+
+
+def restore_cluster(own_url: str | None, *confirmation: str) -> None:
+    cluster.control("down")
+    cluster.configure({"archive.url": own_url})
+    cluster_id = (cluster.DIRECTORY / "cluster_id").read_text().strip()
+    values = {"CLUSTER_ID": cluster_id, "s3://BUCKET/PATH": f"s3://kuorum/{MOVED}"}
+    for role, node in (("controller", 1), ("broker", 1), ("broker", 2), ("broker", 3)):
+        home, file = cluster.DIRECTORY / f"{role}-{node}", f"{role}.properties"
+        shutil.rmtree(home / "data")
+        values[file] = str(home / file)
+        documented(f"kuorum-{role} format --config {file} --cluster-id CLUSTER_ID", values=values)
+    recover = "kuorum-controller recover --config controller.properties --from-archive"
+    documented(f"{recover} s3://BUCKET/PATH", values=values)
+    cluster.start(controllers="1")
+
+    def has_all_brokers() -> bool:
+        is_ready = cluster.kuorum("cluster", "recover", "--dry-run").returncode == 0
+        return is_ready and len(cluster.query("cluster", "recover", "--dry-run")["brokers"]) == 3
+
+    wait_until("the plan lists every broker", has_all_brokers)
+    documented(" ".join(["kuorum cluster recover", *confirmation]), "--yes")
+
+
+def run(bucket: Bucket) -> None:
+    cluster.control("down")
+    cluster.configure(dict.fromkeys(cluster.SETTINGS))
+    cluster.start()
+    cluster.wait_until_ready()
+    log = Log("restores", is_tiered=False)
+    while len(log.written) < 10 * MEGABYTES:
+        log.append(200)
+    wait_until("a chunk", lambda: bucket.chunks(cluster.topic_id(log.name)))
+
+    @check("a deleted topic returns to its replicas")
+    def _() -> None:
+        create_point()
+        documented("kuorum topics delete payments --yes", values={"payments": log.name})
+        documented("kuorum topics restore payments --yes", values={"payments": log.name})
+        wait_until_finished(log)
+        with bucket.failing(lambda *_: (503, "SlowDown")):
+            assert_read(log)
+
+    @check("all brokers lose their disks")
+    def _() -> None:
+        create_point()
+        for step in ("kill", "wipe", "start"):
+            for broker in "123":
+                cluster.control(step, "broker", broker)
+        wait_until("the advice", lambda: "restore-lost" in cluster.kuorum("status").stdout)
+        documented("kuorum archive restore-lost", "--yes")
+        wait_until_finished(log)
+        assert_read(log)
+
+    @check("the bucket moves")
+    def _() -> None:
+        cluster.control("down")
+        for key in keys(bucket, "archive"):
+            content = bucket.call("GET", f"/kuorum/{key}")
+            bucket.call("PUT", f"/kuorum/{MOVED}/{key.removeprefix('archive/')}", content)
+            bucket.call("DELETE", f"/kuorum/{key}")
+        cluster.configure({"archive.url": f"s3://kuorum/{MOVED}"})
+        cluster.start()
+        cluster.wait_until_ready()
+        create_point()
+        documented("kuorum archive verify")
+
+    @check("the drill")
+    def _() -> None:
+        cluster.control("down")
+        example, file = "s3://example-kuorum/production", "reader.properties"
+        own_file = str(cluster.DIRECTORY / "broker-1/broker.properties")
+        values = {example: f"s3://kuorum/{MOVED}", file: own_file}
+        with bucket.failing(lambda method, _: None if method in ("GET", "HEAD") else (403, "")):
+            verify = f"kuorum archive verify --url {example} --archive-config {file}"
+            documented(verify, values=values)
+            restore_cluster(None, "--rehearsal")
+            assert_read(log)
+
+    @check("a restored cluster outlives its source and a broker")
+    def _() -> None:
+        restore_cluster(f"s3://kuorum/{OWN}")
+        wait_until_finished(log)
+        for key in keys(bucket, MOVED):
+            bucket.call("DELETE", f"/kuorum/{key}")
+        cluster.control("kill", "broker", "1")
+        assert_read(log)
+        create_point()
+        documented("kuorum archive verify")
