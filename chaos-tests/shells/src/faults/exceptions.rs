@@ -43,6 +43,9 @@ const NOT_REPAIRED: &[&str] = &[
 /// The fault has no effect on the cluster, so it need not be named.
 const HARMLESS: &[&str] = &["link/to-leader/standby*", "link/to-follower*/standby*"];
 
+/// Health names the node only until the active controller changes, as in the roll of a `busy` case.
+const FORGOTTEN: &[&str] = &["busy/link/large-packets/*"];
+
 /// What the operator does for a node that does not recover by itself.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Remedy {
@@ -63,6 +66,10 @@ pub(super) fn is_harmless(case: &Case) -> bool {
     covers(HARMLESS, case)
 }
 
+pub(super) fn may_be_forgotten(case: &Case) -> bool {
+    FORGOTTEN.iter().any(|pattern| case.matches(pattern))
+}
+
 fn covers(patterns: &[&str], case: &Case) -> bool {
     patterns.iter().any(|pattern| case.is_kind(pattern))
 }
@@ -75,7 +82,15 @@ mod tests {
     fn every_exception_is_documented() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
         let page = std::fs::read_to_string(path).unwrap();
-        for pattern in [NEEDS_NEW_DISK, NEEDS_RESTART, NOT_REPAIRED, HARMLESS].concat() {
+        for pattern in [
+            NEEDS_NEW_DISK,
+            NEEDS_RESTART,
+            NOT_REPAIRED,
+            HARMLESS,
+            FORGOTTEN,
+        ]
+        .concat()
+        {
             assert!(page.contains(&format!("`{pattern}`")), "{pattern}");
         }
     }

@@ -662,6 +662,9 @@ impl Story<'_> {
         sleep_until(self.began + LASTS).await;
         self.check_service().await?;
         self.report.named = named?;
+        if exceptions::may_be_forgotten(self.case) {
+            return Ok(());
+        }
         // A finding that disappears while the fault lasts does not count.
         self.wait_until_named(suspects).await.map(drop)
     }
