@@ -14,6 +14,7 @@ import gzip
 import json
 import os
 import shlex
+import shutil
 import ssl
 import subprocess
 import tempfile
@@ -42,6 +43,8 @@ NEWEST_LEVEL = 5
 # Releases at this level have a journal, and ask for a certificate on the HTTP port.
 JOURNAL_LEVEL = 4
 PROTOCOLS = ("classic", "consumer")
+# The name of a stored cluster's directory. Its archive, if any, lies beside it.
+STORED = "store-src"
 # Frequent snapshots, so that each release has to read the other's.
 SETTINGS = (
     "metadata.log.max.records.between.snapshots=20 "
@@ -167,9 +170,15 @@ class Cluster:
 
     def committed(self, group: str, topic: str, partitions: list[int]) -> list[list[Any]]:
         options = {"group.id": group, "isolation.level": "read_uncommitted"}
-        consumer = Consumer(self.client | options)
-        found = consumer.committed([TopicPartition(topic, it) for it in partitions], TIMEOUT)
-        consumer.close()
+        wanted = [TopicPartition(topic, it) for it in partitions]
+        with closing(Consumer(self.client | options)) as consumer:
+            try:
+                found = consumer.committed(wanted, TIMEOUT)
+            except KafkaException as exception:
+                # librdkafka leaves this retry to the application when a coordinator moves.
+                if exception.args[0].code() != KafkaError.NOT_COORDINATOR:
+                    raise
+                return self.committed(group, topic, partitions)
         return [[it.topic, it.partition, it.offset, it.metadata or ""] for it in found]
 
 
@@ -468,7 +477,17 @@ def check_acknowledged(cluster: Cluster, expected: dict[str, Any]) -> None:
 
 
 def check_expected(cluster: Cluster, expected: dict[str, Any]) -> None:
-    expect("cluster id", cluster.ask("status")["quorum"]["cluster_id"], expected["cluster_id"])
+    status = json.loads(cluster.kuorum("status").stdout)
+    expect("cluster id", status["quorum"]["cluster_id"], expected["cluster_id"])
+    share_groups = expected.get("share_groups", {})
+    problems = {reason["code"] for reason in status["health"]["reasons"]}
+    expect("problems", problems - ({"SHARE_KEYS_BLOCKED"} if share_groups else set()), set())
+    for name, group in share_groups.items():
+        (partition,) = cluster.get(f"/groups/{name}")["partitions"]
+        blocked = [record["offset"] for record in partition["share"]["blocked"]]
+        expect(f"blocked records of {name}", blocked, group["blocked"])
+        expect(f"start of {name}", partition["committed_offset"], group["unfinished"][0])
+        expect(f"unfinished records of {name}", partition["lag"], len(group["unfinished"]))
     settings = {it["name"]: it["value"] for it in cluster.get("/cluster/configs")["items"]}
     for key, value in expected["cluster_settings"].items():
         expect(key, settings.get(key), value)
@@ -503,6 +522,14 @@ def check_expected(cluster: Cluster, expected: dict[str, Any]) -> None:
     expect("salvaged records", records, expected["salvage"]["records"])
 
 
+def check_restorable(cluster: Cluster, expected: dict[str, Any], suffix: str) -> None:
+    for name, values in expected.get("restorable", {}).items():
+        copy = f"{name}-{suffix}"
+        done = cluster.kuorum("topics", "restore", name, "--as", copy, "--yes")
+        expect(f"restoring {name}: {done.stderr}", done.returncode, 0)
+        expect(copy, [record[4] for record in cluster.read(copy)], values)
+
+
 def stored(cluster: Cluster, archive: Path, before: Path | None) -> None:
     release = archive.name.split("-")[0]
     listing = next(archive.parent.glob(f"{release}-*.json.gz"))
@@ -511,6 +538,7 @@ def stored(cluster: Cluster, archive: Path, before: Path | None) -> None:
     workload = Workload(cluster)
     cluster.up(cluster.programs)
     check(cluster, expected)
+    check_restorable(cluster, expected, "restored")
     expect("kuorum.version", cluster.level(), LEVELS[release])
     workload.stage(f"{archive.name} opens whole")
     if before is not None:
@@ -540,10 +568,9 @@ def main() -> None:
     for run in setups + archives:
         archive = run if isinstance(run, Path) else None
         # The directory is deleted only on success, so that a failure leaves its logs.
-        folder = Path(tempfile.mkdtemp(prefix="kuorum-upgrade-"))
+        folder = Path(tempfile.mkdtemp(prefix="kuorum-upgrade-"), STORED)
         if archive is not None:
-            unpack = ["tar", "--zstd", "--strip-components=1", "-xf"]
-            subprocess.check_call([*unpack, archive, "-C", folder])
+            subprocess.check_call(["tar", "--zstd", "-xf", archive, "-C", folder.parent])
         # An archived cluster keeps the ports that it was written with.
         port_base = int((folder / "port_base").read_text()) if archive else options.port_base
         cluster = Cluster(folder, options.programs, port_base)
@@ -554,7 +581,7 @@ def main() -> None:
                 stored(cluster, archive, options.before)
         finally:
             print(cluster.script(options.programs, "down"), end="")
-        cluster.script(options.programs, "clean")
+        shutil.rmtree(folder.parent)
 
 
 if __name__ == "__main__":
