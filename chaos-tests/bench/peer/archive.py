@@ -8,6 +8,7 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -26,7 +27,10 @@ P99_MAX_RATIO = 1.1
 COMMIT_DELAY_MAX_MS = 50
 READ_MIN_RATIO = 0.5
 RESTORE_MAX_S = 30
+REFILL_MIN_RATIO = 0.5
 GROWTH_MAX_RATIO = 1.5
+# The default of archive.chunk.bytes.
+CHUNK_MB = (128 << 20) / 1e6
 NODES = (1, 2, 3)
 # The cells take their own points, so that each trial has the same number.
 SETTINGS = "archive.interval.ms=3600000 log.retention.check.interval.ms=1000"
@@ -214,17 +218,62 @@ def history(options: argparse.Namespace, scratch: Path) -> Iterator[str]:
         yield f"a restored cluster took no write for {RESTORE_MAX_S} s"
 
 
-CELLS = {cell.__name__: cell for cell in (produce, point, read, history)}
+def refill(options: argparse.Namespace, scratch: Path) -> Iterator[str]:
+    """One replica gets the same records from its leader, and from the archive after a restore."""
+    def kuorum(*words: str) -> None:
+        address = f"http://127.0.0.1:{cluster.admin_port}"
+        output(cluster.programs / "kuorum", *words, "--admin", address, timeout=300)
+
+    def speed(mb: float, start: Callable[[], object], is_done: Callable[[], object]) -> float:
+        machine.flush(scratch)
+        began = time.monotonic()
+        start()
+        wait("the replica has its records", is_done)
+        return mb / (time.monotonic() - began)
+
+    def chunks_mb() -> float:
+        return float(json.loads(admin(cluster, "GET", "/archive"))["chunk_bytes"]) / 1e6
+
+    def is_copied() -> bool:
+        partitions = json.loads(admin(cluster, "GET", f"/topics/{topic.name}/partitions"))
+        return len(partitions["items"][0]["isr"]) > 1
+
+    def is_refilled() -> bool:
+        segments = cluster.directory.glob(f"broker-*/data/restored-0/{0:020}.log")
+        return any(segment.stat().st_size for segment in segments)
+
+    copies, refills = [], []
+    for _ in range(options.rounds):
+        with archived(options, scratch) as (cluster, _):
+            topic = Topic(cluster, 1, "page.cache").copy_on(cluster, "single-")
+            admin(cluster, "POST", "/topics", {"name": topic.name, "replication_factor": 1})
+            topic.burst(RECORD_BYTES, 300, options.mb, {})
+            # What no chunk has is loaded before the partition opens, and is not part of a refill.
+            wait("the chunks", lambda: chunks_mb() > options.mb - CHUNK_MB)
+            create_point(cluster)
+            mb, newest = chunks_mb(), json.loads(admin(cluster, "GET", "/archive"))["newest_point"]
+            copy = partial(kuorum, "topics", "replicate", topic.name, "--replication-factor", "2")
+            copies.append(speed(options.mb, copy, is_copied))
+            kuorum("topics", "restore", topic.name, "--point", newest, "--as", "restored",
+                   "--rehearsal", "--yes")
+            refills.append(speed(mb, partial(admin, cluster, "POST", "/archive/copy"), is_refilled))
+    print_table(f"One replica gets {options.mb:,} MB", ["", "from its leader", "refill", "ratio"],
+                [["MB/s", spread(copies), spread(refills), ratio(refills, copies)]])
+    if median(refills) < REFILL_MIN_RATIO * median(copies):
+        yield f"a refill runs at less than {REFILL_MIN_RATIO} of a replica's copy"
+
+
+CELLS = {cell.__name__: cell for cell in (produce, point, read, history, refill)}
 
 
 def parse() -> argparse.Namespace:
     parser: argparse.ArgumentParser = program.parser(__doc__, port=23800)
     add = parser.add_argument
     add("--cells", nargs="+", choices=CELLS, default=list(CELLS), help="what to measure")
-    add("--rounds", type=positive(int), default=5, help="of produce and read")
+    add("--rounds", type=positive(int), default=5, help="of produce, read and refill")
     add("--seconds", type=positive(float), default=20, help="of a trial of produce or point")
     add("--partitions", type=positive(int), default=1000, help="of point")
-    add("--mb", type=positive(int), default=2000, help="to read; the long history has a third")
+    add("--mb", type=positive(int), default=2000, help="to read or refill; a history has a third")
     add("--delay-ms", type=program.count, default=50, help="of each request to the store")
     return parser.parse_args()
 
