@@ -52,6 +52,7 @@ These requests behave in a way that is specific to Kuorum:
 - **ShareFetch** sends an [ordered group](queues.md) only the acquired records, uncompressed.
 - **Share state** requests (83–87) are for other nodes. Tagged fields from 19317 on carry what only
   Kuorum stores, such as the holder of an ordered record.
+- **DeleteTopics** requests of `kuorum` have one that [requires a last restore point](archive.md#restore-points).
 - **Fetch** responses to followers have such a field too, for [removed tombstones](replication.md#the-same-history).
 - **DescribeLogDirs** never reports a directory as cordoned.
 - **UnregisterBroker** succeeds only for a broker that is stopped and holds no replica.

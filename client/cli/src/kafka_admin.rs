@@ -215,7 +215,11 @@ impl KafkaAdmin {
         id.ok_or_else(|| Failure::usage("the broker gives no cluster id"))
     }
 
-    pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
+    pub(crate) async fn delete_topic(
+        &self,
+        name: &str,
+        require_point: bool,
+    ) -> Result<(), ClientError> {
         let request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState {
                 name: Some(name.to_owned()),
@@ -223,6 +227,7 @@ impl KafkaAdmin {
             }],
             topic_names: vec![name.to_owned()],
             timeout_ms: self.timeout_ms(),
+            require_point,
         };
         let result = only(self.send(&request).await?.responses)?;
         check(

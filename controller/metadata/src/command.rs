@@ -189,6 +189,19 @@ pub struct CreateTopicResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopics {
     pub topics: Vec<TopicSelector>,
+    /// Whether archived topics stay if their last restore point fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_point: bool,
+}
+
+impl DeleteTopics {
+    /// Deletes `topics` even without a last restore point.
+    pub fn new(topics: Vec<TopicSelector>) -> Self {
+        Self {
+            topics,
+            require_point: false,
+        }
+    }
 }
 
 /// A topic by name or by id.

@@ -147,7 +147,7 @@ fn remove(image: &MetadataImage, replaced: &Replaced) -> Result<Vec<MetadataReco
         return Err(name_taken(image, topic));
     }
     let topics = vec![TopicSelector::Id(topic.id)];
-    let deleted = topics::delete(image, &DeleteTopics { topics });
+    let deleted = topics::delete(image, &DeleteTopics::new(topics));
     check(&deleted.response[0].outcome)?;
     Ok(deleted.records)
 }

@@ -132,9 +132,7 @@ async fn a_retried_command_gets_its_first_reply_from_the_next_controller() {
         }],
         validate_only: false,
     });
-    let delete = Command::DeleteTopics(DeleteTopics {
-        topics: vec![TopicSelector::Name(name)],
-    });
+    let delete = Command::DeleteTopics(DeleteTopics::new(vec![TopicSelector::Name(name)]));
     let path = |id| format!("{PATH_COMMAND}?request_id={}", Uuid::from_u128(id));
     let mut decided = Vec::new();
     for (id, command) in [(1, create), (2, grow), (3, delete)] {

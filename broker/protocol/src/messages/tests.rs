@@ -130,7 +130,8 @@ const NEWER_FIELDS: &[&str] = &[
 
 /// The messages with tagged fields of our own. `kafka_protocol` keeps those as unknown fields, so
 /// only the bytes can be compared.
-const EXTENDED: [&str; 4] = [
+const EXTENDED: [&str; 5] = [
+    "DeleteTopicsRequest",
     "InitializeShareGroupStateRequest",
     "ReadShareGroupStateResponse",
     "ReadShareGroupStateSummaryResponse",

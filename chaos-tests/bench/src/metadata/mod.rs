@@ -107,7 +107,7 @@ impl Setup {
 
     async fn delete(&self, name: String) -> Result<()> {
         let topics = vec![TopicSelector::Name(name)];
-        let command = Command::DeleteTopics(DeleteTopics { topics });
+        let command = Command::DeleteTopics(DeleteTopics::new(topics));
         let reply: CommandReply = self.controllers.call(PATH_COMMAND, &command).await?;
         let is_done = matches!(&reply, CommandReply::DeleteTopics(all) if all[0].outcome.is_ok());
         ensure!(is_done, "{reply:?}");

@@ -199,17 +199,12 @@ impl Backend {
         Ok(Self::Controllers(local))
     }
 
-    async fn delete(&self, name: &str, without_point: bool) -> Result<(), Failure> {
+    async fn delete(&self, name: &str, require_point: bool) -> Result<(), Failure> {
         match self {
             Self::Controllers(admin) => {
                 let path = format!("/topics/{}", percent_encoded(name));
-                if !without_point {
+                if require_point {
                     match admin.delete(&format!("{path}?require_point=true")).await {
-                        Err(failure) if failure.message.starts_with("POLICY_VIOLATION") => {
-                            note(&format!("{name}: {}", failure.message));
-                            let prompt = "The topic can be deleted without a restore point.";
-                            confirm_with(prompt, "--without-point")?;
-                        }
                         // Older controllers do not know the parameter.
                         Err(failure) if failure.message.starts_with("INVALID_QUERY") => {}
                         result => return result,
@@ -217,7 +212,7 @@ impl Backend {
                 }
                 admin.delete(&path).await
             }
-            Self::Brokers(kafka) => Ok(kafka.delete_topic(name).await?),
+            Self::Brokers(kafka) => Ok(kafka.delete_topic(name, require_point).await?),
         }
     }
 }
@@ -665,6 +660,18 @@ fn also_lost(topic: &str) -> String {
 }
 
 impl Delete {
+    async fn delete(&self, backend: &Backend, name: &str) -> Result<(), Failure> {
+        match backend.delete(name, !self.without_point).await {
+            Err(failure) if !self.without_point && failure.message.contains("POLICY_VIOLATION") => {
+                note(&format!("{name}: {}", failure.message));
+                let prompt = "The topic can be deleted without a restore point.";
+                confirm_with(prompt, "--without-point")?;
+                backend.delete(name, false).await
+            }
+            result => result,
+        }
+    }
+
     async fn run(self, backend: &Backend) -> Result<(), Failure> {
         let names = self.names.join(", ");
         let mut prompt = format!("All records of {names} will be deleted.");
@@ -674,7 +681,7 @@ impl Delete {
         confirm(&prompt, self.yes)?;
         let mut failures = Vec::new();
         for name in &self.names {
-            match backend.delete(name, self.without_point).await {
+            match self.delete(backend, name).await {
                 Ok(()) => print_line(&format!("{name} deleted"))?,
                 Err(failure) => {
                     note(&format!("{name}: {}", failure.message));

@@ -100,7 +100,7 @@ impl Topics {
                     .add_partitions(name, count, false)
                     .await
                     .map_err(refusal)?,
-                None if self.delete => admin.delete_topic(name).await.map_err(refusal)?,
+                None if self.delete => admin.delete_topic(name, false).await.map_err(refusal)?,
                 None => self.describe_topic(&admin, name, topic).await?,
             }
         }

@@ -1,6 +1,5 @@
 //! Runs a handler's command on the active controller, and returns that command's type of reply.
 
-use kuorum_controller_core::active::LastPoint;
 use kuorum_metadata::acl::{AclBinding, AclFilter};
 use kuorum_metadata::command::{self, Command, CommandReply, Outcome, QuotaClient};
 use kuorum_metadata::record::Annotation;
@@ -73,14 +72,6 @@ pub(super) struct DrainBroker {
 impl Admin {
     /// Executes a command on this controller, which must be the active one.
     pub(super) async fn decide<R: Request>(&self, request: R) -> Result<R::Reply, ApiError> {
-        self.decide_with(request, LastPoint::Attempted).await
-    }
-
-    pub(super) async fn decide_with<R: Request>(
-        &self,
-        request: R,
-        last_point: LastPoint,
-    ) -> Result<R::Reply, ApiError> {
         let command = request.into_command();
         let access = Access::current();
         let actor = access.as_ref().map(Access::actor);
@@ -91,7 +82,7 @@ impl Admin {
         });
         let decided = self
             .active
-            .command_with(command, None, actor, client.as_ref(), last_point);
+            .metered_command(command, None, actor, client.as_ref());
         R::reply(decided.await?.0.reply).ok_or_else(mismatched)
     }
 

@@ -8,7 +8,6 @@ use kuorum_admin_api::durability::{FLUSHED, PAGE_CACHE, survives};
 use kuorum_admin_api::{
     AddPartitions, AddPartitionsReport, CreateTopic, DeleteTopicQuery, NameQuery, Page, Topic,
 };
-use kuorum_controller_core::active::LastPoint;
 use kuorum_metadata::acl::{Operation, ResourceType};
 use kuorum_metadata::command::{
     CreatePartitions, CreateTopics, DeleteTopics, NewPartitions, NewTopic, TopicSelector,
@@ -163,8 +162,8 @@ pub(crate) async fn create(
 }
 
 /// Deletes a topic and everything in it.
-#[utoipa::path(delete, operation_id = "deleteTopic", tag = "topics", path = "/api/v1/topics/{topic}", params(("topic" = String, Path), DeleteTopicQuery), responses(
-    (status = 204, description = "Deleted")))]
+#[utoipa::path(delete, operation_id = "deleteTopic", tag = "topics", path = "/api/v1/topics/{topic}", 
+    params(("topic" = String, Path), DeleteTopicQuery), responses((status = 204, description = "Deleted")))]
 pub(crate) async fn delete(
     State(admin): State<Admin>,
     Path(name): Path<String>,
@@ -172,12 +171,9 @@ pub(crate) async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let command = DeleteTopics {
         topics: vec![TopicSelector::Name(name.clone())],
+        require_point: query.require_point,
     };
-    let last_point = match query.require_point {
-        true => LastPoint::Required,
-        false => LastPoint::Attempted,
-    };
-    let results = admin.decide_with(command, last_point).await?;
+    let results = admin.decide(command).await?;
     match results.iter().find(|result| !result.outcome.is_ok()) {
         None => Ok(StatusCode::NO_CONTENT),
         Some(result) => Err(ApiError::outcome(&result.outcome)),

@@ -19,13 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_QUEUED: usize = 1000;
 
-/// Whether archived topics are deleted even if their last restore point fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastPoint {
-    Attempted,
-    Required,
-}
-
 /// A request to stop the writes to topics, and then to take a point.
 #[derive(Debug)]
 pub struct Closing {
@@ -105,22 +98,22 @@ impl Active {
     pub(super) async fn after_last_point<R: Send + 'static>(
         &self,
         topics: Vec<TopicId>,
-        last_point: LastPoint,
+        is_required: bool,
         delete: impl Future<Output = Result<R, RpcError>> + Send + 'static,
     ) -> Option<Result<R, RpcError>> {
         let (this, (sender, reply)) = (self.clone(), oneshot::channel());
         let task = async move {
             let closed = this.close_topics(topics.clone()).await;
-            let result = match (&closed.point, last_point) {
-                (Ok(_), _) => delete.await,
-                (Err(cause), LastPoint::Required) => Err(RpcError::new(
+            let result = match &closed.point {
+                Ok(_) => delete.await,
+                Err(cause) if is_required => Err(RpcError::new(
                     ErrorCode::PolicyViolation,
                     format!(
                         "nothing was deleted, because the newest records could not be restored \
                          afterwards: {cause}. `kuorum archive status` says more"
                     ),
                 )),
-                (Err(cause), LastPoint::Attempted) => {
+                Err(cause) => {
                     let before = this.inner.quorum.image();
                     let result = delete.await;
                     this.note_unsaved_deletion(&before, &topics, cause).await;

@@ -13,7 +13,6 @@ use kuorum_rules::{Decision, deletions};
 use uuid::Uuid;
 
 use super::Active;
-use super::closing::LastPoint;
 use super::state::ActiveState;
 use crate::quorum::Voter;
 
@@ -201,23 +200,6 @@ impl Active {
         actor: Option<Actor>,
         client: Option<&QuotaClient>,
     ) -> Result<(MeteredReply, Option<i64>), RpcError> {
-        self.command_with(command, request_id, actor, client, LastPoint::Attempted)
-            .await
-    }
-
-    /// Like [`Active::metered_command`], with a choice for the deletion of archived topics.
-    ///
-    /// # Errors
-    ///
-    /// Also POLICY_VIOLATION if a required point fails.
-    pub async fn command_with(
-        &self,
-        command: Command,
-        request_id: Option<Uuid>,
-        actor: Option<Actor>,
-        client: Option<&QuotaClient>,
-        last_point: LastPoint,
-    ) -> Result<(MeteredReply, Option<i64>), RpcError> {
         let archived = self.archived_topics_deleted_by(&command);
         // A repeated request must not close a new topic that has the deleted one's name.
         let is_repeat = |id| {
@@ -229,13 +211,15 @@ impl Active {
         if archived.is_empty() || request_id.is_some_and(is_repeat) {
             return self.execute(command, request_id, actor, client).await;
         }
+        let is_required =
+            matches!(&command, Command::DeleteTopics(request) if request.require_point);
         let (this, client) = (self.clone(), client.cloned());
         let delete = async move {
             this.execute(command, request_id, actor, client.as_ref())
                 .await
         };
         let reply = self
-            .after_last_point(archived, last_point, Box::pin(delete))
+            .after_last_point(archived, is_required, Box::pin(delete))
             .await;
         reply.unwrap_or_else(|| Err(self.not_controller()))
     }

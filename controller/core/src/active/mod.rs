@@ -46,7 +46,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
 
 pub use brokers::Session;
-pub use closing::{ClosedTopics, Closing, LastPoint};
+pub use closing::{ClosedTopics, Closing};
 pub use listeners::UnreachableListener;
 pub use metrics::ActiveMetrics;
 use state::ActiveState;

@@ -199,7 +199,7 @@ impl World {
 
     fn delete_pay(&mut self) -> Outcome {
         let topics = vec![TopicSelector::Name("pay".to_owned())];
-        match self.command(&Command::DeleteTopics(DeleteTopics { topics })) {
+        match self.command(&Command::DeleteTopics(DeleteTopics::new(topics))) {
             CommandReply::DeleteTopics(results) => results[0].outcome.clone(),
             other => panic!("{other:?}"),
         }

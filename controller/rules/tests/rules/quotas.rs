@@ -224,9 +224,9 @@ fn mutation(text: &str) -> Command {
         assignments: None,
     };
     match verb {
-        "delete" => Command::DeleteTopics(DeleteTopics {
-            topics: topics.map(|(name, _)| TopicSelector::Name(name)).collect(),
-        }),
+        "delete" => Command::DeleteTopics(DeleteTopics::new(
+            topics.map(|(name, _)| TopicSelector::Name(name)).collect(),
+        )),
         "grow" => Command::CreatePartitions(CreatePartitions {
             topics: topics.map(new_partitions).collect(),
             validate_only: false,

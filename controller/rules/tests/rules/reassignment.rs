@@ -501,9 +501,9 @@ fn a_throttle_comes_with_the_moves_and_goes_with_the_last_of_them() {
     assert_eq!(values(&world, ConfigResource::ClusterDefault), of(&[]));
     // Deleting a topic during its reassignment also removes its throttle.
     assert!(command(&mut world, throttled("two", "4,1"))[0].is_ok());
-    world.command(&Command::DeleteTopics(DeleteTopics {
-        topics: vec![TopicSelector::Name("two".to_owned())],
-    }));
+    world.command(&Command::DeleteTopics(DeleteTopics::new(vec![
+        TopicSelector::Name("two".to_owned()),
+    ])));
     assert_eq!(values(&world, ConfigResource::ClusterDefault), of(&[]));
     let refused = command(
         &mut world,

@@ -113,9 +113,9 @@ impl Recovering {
 }
 
 fn delete(name: &str) -> Command {
-    Command::DeleteTopics(DeleteTopics {
-        topics: vec![TopicSelector::Name(name.to_owned())],
-    })
+    Command::DeleteTopics(DeleteTopics::new(vec![TopicSelector::Name(
+        name.to_owned(),
+    )]))
 }
 
 #[test]

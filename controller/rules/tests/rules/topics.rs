@@ -323,7 +323,7 @@ fn deleting() {
     world.topic("b", "1");
     let unknown = TopicId(uuid::Uuid::from_u128(5));
     let by_name = |name: &str| TopicSelector::Name(name.to_owned());
-    let delete = |topics: Vec<TopicSelector>| Command::DeleteTopics(DeleteTopics { topics });
+    let delete = |topics: Vec<TopicSelector>| Command::DeleteTopics(DeleteTopics::new(topics));
     let codes = |reply| match reply {
         CommandReply::DeleteTopics(results) => results
             .iter()
@@ -687,7 +687,7 @@ fn what_became_of_topics_between_two_images() {
     let earlier = world.image.clone();
     for name in ["goes", "is.made.anew"] {
         let topics = vec![TopicSelector::Name(name.to_owned())];
-        world.command(&Command::DeleteTopics(DeleteTopics { topics }));
+        world.command(&Command::DeleteTopics(DeleteTopics::new(topics)));
     }
     for name in ["is.made.anew", "is.new"] {
         world.create(&new_topic(name, 1, 3));

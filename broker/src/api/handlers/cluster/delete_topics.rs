@@ -49,6 +49,7 @@ pub async fn delete_topics(
     if let Some(topics) = Allowed::all(allowed) {
         let delete = Command::DeleteTopics(DeleteTopics {
             topics: topics.to_vec(),
+            require_point: request.require_point,
         });
         let timeout = forward::clamp_timeout(request.timeout_ms);
         let all = |outcome: Outcome| -> Vec<_> {
