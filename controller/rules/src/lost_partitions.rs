@@ -38,9 +38,12 @@ pub fn is_restorable(
 
 /// Returns the replica that would load a partition, if every replica has lost its log.
 fn new_leader(image: &MetadataImage, partition: &PartitionImage) -> Option<BrokerId> {
+    manual_unclean_candidate(image, partition).filter(|_| is_lost(partition))
+}
+
+fn is_lost(partition: &PartitionImage) -> bool {
     let is_empty = |replica: &BrokerId| partition.log_state(*replica) == LogState::Empty;
-    let is_lost = partition.leader.is_none() && partition.replicas.iter().all(is_empty);
-    manual_unclean_candidate(image, partition).filter(|_| is_lost)
+    partition.leader.is_none() && partition.replicas.iter().all(is_empty)
 }
 
 /// Returns the topics that have a restorable partition.
@@ -64,12 +67,15 @@ pub fn restore(
         let mut restored = BTreeSet::new();
         for (&index, partition) in &topic.partitions {
             let name = format!("{}-{index}", topic.name);
-            if !is_restorable(image, topic, partition) {
-                survivors.extend(
-                    new_leader(image, partition)
-                        .is_none()
-                        .then_some(&topic.name),
-                );
+            if !is_lost(partition) {
+                survivors.insert(&topic.name);
+            } else if new_leader(image, partition).is_none() {
+                plan.warnings.push(format!(
+                    "{name} is lost too, but none of its brokers can load it yet. Wait for them, \
+                     so that all partitions come from one point"
+                ));
+            } else if !is_restorable(image, topic, partition) {
+                // Health offers an unclean election for it.
             } else if topic.name == TRANSACTION_STATE {
                 records.extend(election(image, topic.id, index, partition));
             } else if let Some(saved) = saved.and_then(|saved| saved.partitions.get(index as usize))
@@ -82,7 +88,7 @@ pub fn restore(
                 plan.warnings
                     .extend(log.filter(|log| log.end > end).map(|log| {
                         format!(
-                            "{name} loses its archived records from offset {end} to {}",
+                            "{name} loses offsets {end} to {}, which were archived after the point",
                             log.end
                         )
                     }));
@@ -95,6 +101,11 @@ pub fn restore(
         if let Some(saved) = saved.filter(|_| !restored.is_empty()) {
             let mut origin = saved.describe(point, now);
             origin.refills = image.supports_refills();
+            for (key, limit) in saved.limits_exceeded(image, &topic.name, &origin) {
+                origin.notes.push(format!(
+                    "{key}={limit} deletes restored records at once. To keep them, raise it first"
+                ));
+            }
             for (index, range) in (0..).zip(&mut origin.ranges) {
                 if !restored.contains(&index) {
                     *range = Offset::ZERO..Offset::ZERO;

@@ -384,7 +384,7 @@ impl ArchivedTopic {
         let mut settings = BTreeMap::from_iter(own.cloned().unwrap_or_default());
         // These name the brokers of a move that the restore does not continue.
         settings.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
-        for (key, limit) in self.limits_exceeded(point, name, restore.restored_at) {
+        for (key, limit) in self.limits_exceeded(&point.image, name, restore) {
             settings.insert(key.to_owned(), "-1".to_owned());
             restore.notes.push(format!(
                 "{key}={limit} would delete records at once. It becomes -1: set it again afterwards"
@@ -404,20 +404,21 @@ impl ArchivedTopic {
         settings
     }
 
-    fn limits_exceeded(
+    /// Returns the topic's retention limits in `image` that would delete restored records at once.
+    pub(super) fn limits_exceeded(
         &self,
-        point: &SourcePoint,
+        image: &MetadataImage,
         name: &str,
-        now: Timestamp,
+        restore: &TopicRestore,
     ) -> Vec<(&'static str, i64)> {
-        let config = point.image.effective_topic_config(name);
+        let config = image.effective_topic_config(name);
         let partitions = || {
             let all = self.partitions.iter();
             all.filter(|it| config.cleanup_policy.delete && it.pending.start < it.pending.end)
         };
         let by_time = config.retention_ms.filter(|limit| {
-            let horizon = now.0.saturating_sub(*limit);
-            partitions().any(|it| it.first_time.unwrap_or(point.taken_at).0 < horizon)
+            let horizon = restore.restored_at.0.saturating_sub(*limit);
+            partitions().any(|it| it.first_time.unwrap_or(restore.taken_at).0 < horizon)
         });
         let by_size = (config.retention_bytes)
             .filter(|limit| partitions().any(|it| it.later_bytes >= limit.unsigned_abs()));

@@ -124,7 +124,12 @@ async fn progress(
             continue;
         };
         let wanted = image.min_insync_replicas(&topic.name);
-        for (index, partition) in &topic.partitions {
+        // Partitions that were added after the point are not part of the restore.
+        let count = match restore.ranges.len() {
+            0 => topic.partitions.len(),
+            restored => restored,
+        };
+        for (index, partition) in topic.partitions.iter().take(count) {
             if image.pending_restore(id, *index).is_some()
                 || partition.leader.is_none()
                 || partition.isr.len() < wanted.min(partition.replication_factor())

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use kuorum_metadata::archive::{PendingRestore, RemoteLog, prefix};
 use kuorum_metadata::backup::Backup;
+use kuorum_metadata::log_state::LogState;
 use kuorum_metadata::ownership::Owner;
 use kuorum_metadata::record::{ConfigResource, Recovery, RecoverySource};
 use kuorum_metadata::restore::TopicRestore;
 use kuorum_metadata::rpc::inventory::{Inventory, LogReport};
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, QuorumId, Timestamp, TopicId};
+use kuorum_rules::archive::locate;
+use kuorum_rules::lost_partitions;
 use kuorum_rules::recovery::{self, Action, Choices, Plan, Survey};
 use kuorum_rules::restore::{
     self, ArchivedPartition, ArchivedTopic, Replaced, RestoreTopic, SourcePoint,
@@ -377,4 +380,89 @@ fn a_broker_whose_disks_are_too_small_is_named() {
         matches!(&warnings[..], [only] if only.starts_with(expected)),
         "{warnings:?}"
     );
+}
+
+/// Three brokers with an archive, and the topic `t` on the first two.
+fn with_archive() -> (World, TopicId) {
+    let mut world = World::with_brokers(3);
+    let own = prefix("c", world.image.quorum_id().unwrap());
+    world.put(locate(&world.image, &own, Some("file:///a")).remove(0));
+    let topic_id = world.topic("t", "1,2");
+    (world, topic_id)
+}
+
+/// Stops all three brokers, and starts those in `wiped` without their logs, and those in `intact`
+/// with them.
+fn lose_disks(world: &mut World, wiped: &str, intact: &str) {
+    for broker in 1..=3 {
+        world.fence(broker);
+    }
+    world.pass(60_000);
+    for BrokerId(broker) in ids(wiped) {
+        let mut request = world.request(broker);
+        for topic in world.image.topics() {
+            request.logs.insert(topic.id, 0, LogState::Empty);
+        }
+        world.register(&request).unwrap();
+        world.beat(broker);
+    }
+    for BrokerId(broker) in ids(intact) {
+        world.start(broker);
+    }
+}
+
+#[test]
+fn only_partitions_that_every_replica_has_lost_are_restored() {
+    for (wiped, intact, is_in_point, restored_end, warning) in [
+        ("1,2,3", "", true, Some(100), None),
+        ("1,2", "3", true, Some(100), Some("is split")),
+        ("1,2,3", "", false, None, Some("needs an unclean election")),
+        // Broker 2 may return with the records.
+        ("1,3", "", true, None, None),
+        ("1,3", "2", true, None, None),
+    ] {
+        let row = format!("wiped {wiped}, intact {intact}");
+        let (mut world, lost) = with_archive();
+        let other = world.topic("other", "3");
+        let saved = [archived(other, 10), archived(lost, 100)];
+        let point = point(&world);
+        lose_disks(&mut world, wiped, intact);
+        assert_eq!(end(&world, "t"), None, "{row}: restored without a command");
+
+        let saved = &saved[..=usize::from(is_in_point)];
+        let plan = world.commit(lost_partitions::restore(&world.image, &point, saved, NOW));
+        assert_eq!(end(&world, "t"), restored_end, "{row}");
+        if restored_end.is_some() {
+            assert!(world.image.needs_refill(lost, 0), "{row}");
+            assert_eq!(plan.warnings.len(), usize::from(warning.is_some()), "{row}");
+        }
+        if let Some(warning) = warning {
+            assert!(plan.warnings.concat().contains(warning), "{row}: {plan:?}");
+        }
+    }
+}
+
+#[test]
+fn the_plan_for_lost_partitions_names_retention_that_would_delete_their_records() {
+    for (limit, notes) in [("100001", 0), ("99999", 1)] {
+        let (mut world, lost) = with_archive();
+        let point = point(&world);
+        let topic = ConfigResource::Topic("t".into());
+        assert!(world.set(topic, "retention.ms", Some(limit)).is_ok());
+        lose_disks(&mut world, "1,2,3", "");
+        let plan = lost_partitions::restore(&world.image, &point, &[archived(lost, 100)], NOW);
+        assert_eq!(plan.response.topics[0].0.notes.len(), notes, "{limit}");
+    }
+}
+
+#[test]
+fn the_plan_names_a_lost_partition_that_no_broker_can_load_yet() {
+    let (mut world, lost) = with_archive();
+    let point = point(&world);
+    lose_disks(&mut world, "1,2,3", "");
+    world.fence(1);
+    world.fence(2);
+    let plan = lost_partitions::restore(&world.image, &point, &[archived(lost, 100)], NOW);
+    assert_eq!(plan.records, []);
+    assert!(plan.response.warnings[0].starts_with("t-0 is lost too"));
 }
