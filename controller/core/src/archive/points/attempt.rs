@@ -147,7 +147,7 @@ impl Attempt<'_> {
             }
         };
         let newest = newest.await.map_err(|error| error.to_string())?;
-        Ok(rules::last_contents(&offline, newest.as_ref()))
+        Ok(rules::last_contents(image, &offline, newest.as_ref()))
     }
 
     /// Has the leaders record their ends. Returns the coordinators that were paused throughout.

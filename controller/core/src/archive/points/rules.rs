@@ -73,8 +73,13 @@ pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
     offline
 }
 
-/// Returns the contents of the `offline` partitions in the `newest` point.
-pub fn last_contents(offline: &BTreeMap<Key, String>, newest: Option<&Point>) -> Older {
+/// Returns the contents of the `offline` partitions in the `newest` point. One that is in no point
+/// yet, as after its topic's restore, has its chunks.
+pub fn last_contents(
+    image: &MetadataImage,
+    offline: &BTreeMap<Key, String>,
+    newest: Option<&Point>,
+) -> Older {
     let contents = |&(topic_id, index): &Key| {
         let found = newest.and_then(|point| {
             let topic = point.topics.iter().find(|topic| topic.id == topic_id)?;
@@ -85,16 +90,19 @@ pub fn last_contents(offline: &BTreeMap<Key, String>, newest: Option<&Point>) ->
                 ..partition.clone()
             })
         });
-        let empty = || PointPartition {
+        let log = image.remote_log(topic_id, index);
+        let log = log.filter(|log| log.manifest.is_some() && log.start < log.end);
+        let partition = image.partition(topic_id, index);
+        let chunks = || PointPartition {
             index,
-            start: Offset::ZERO,
-            end: Offset::ZERO,
-            leader_epoch: LeaderEpoch(0),
-            remote: None,
+            start: log.map_or(Offset::ZERO, |log| log.start),
+            end: log.map_or(Offset::ZERO, |log| log.end),
+            leader_epoch: partition.map_or(LeaderEpoch(0), |partition| partition.leader_epoch),
+            remote: log.cloned(),
             tails: Vec::new(),
-            as_of: Some(Timestamp(0)),
+            as_of: Some(log.map_or(Timestamp(0), |log| log.committed_at)),
         };
-        ((topic_id, index), found.unwrap_or_else(empty))
+        ((topic_id, index), found.unwrap_or_else(chunks))
     };
     offline.keys().map(contents).collect()
 }

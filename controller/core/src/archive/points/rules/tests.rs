@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use kuorum_metadata::archive::{PendingRestore, RemoteLog};
+use kuorum_metadata::archive::{ObjectRef, PendingRestore, RemoteLog};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionRecord};
 use kuorum_protocol::Offset;
 use uuid::Uuid;
@@ -212,4 +212,28 @@ fn the_pause_limit_doubles_when_it_runs_out_and_shrinks_again() {
     ] {
         assert_eq!(next_pause_limit(ms(limit), ms(took)), ms(next));
     }
+}
+
+#[test]
+fn an_offline_partition_that_is_in_no_point_has_its_chunks() {
+    let mut image = image("t:1:7:offline");
+    let offline = BTreeMap::from([((TOPIC, 0), "t".to_owned())]);
+    let end = |image: &MetadataImage| last_contents(image, &offline, None)[&(TOPIC, 0)].end;
+    assert_eq!(end(&image), Offset::ZERO);
+    let log = RemoteLog {
+        end: Offset(600),
+        manifest: Some(ObjectRef {
+            key: "manifest".to_owned(),
+            size: 1,
+            crc: 0,
+        }),
+        ..RemoteLog::default()
+    };
+    let record = MetadataRecord::RemoteLog {
+        topic_id: TOPIC,
+        partition: 0,
+        log: Some(log),
+    };
+    image.apply_records(image.offset(), &[record]);
+    assert_eq!(end(&image), Offset(600));
 }
