@@ -1038,6 +1038,7 @@ declare namespace Api {
   }
   type RestorePoint = {
     id: string
+    inherited?: boolean
     reason: string
     taken_at_ms: number
   }

@@ -2,11 +2,13 @@
 //!
 //! A point's id and reason are in its key, so a listing is enough to order and thin the points.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use kuorum_metadata::MetadataImage;
 use kuorum_metadata::archive::{RemoteLog, TailRange};
 use kuorum_metadata::backup::{Backup, BackupError};
 use kuorum_metadata::snapshot::{self, SnapshotError};
@@ -276,6 +278,29 @@ impl Store {
             Err(error) => Err(ErrorKind::Damaged.because(error.to_string())),
         };
         self.compute(&listed.key, decode).await
+    }
+
+    /// Returns the URL of each prefix that a point under `prefix` with this `image` may need.
+    ///
+    /// A cluster also copies what its earlier points need of its sources, so the newest point's
+    /// locations replace theirs.
+    pub async fn locations(
+        &self,
+        prefix: &str,
+        image: &MetadataImage,
+    ) -> Result<BTreeMap<String, String>> {
+        let url = self.url().unwrap_or_default();
+        let mut locations = image.archive_locations_at(prefix, url);
+        if locations.len() > 1
+            && let Some(newest) = self.points(prefix).await?.pop()
+        {
+            match self.point_with_backup(&newest).await {
+                Ok((_, newest)) => locations.extend(newest.image.archive_locations_at(prefix, url)),
+                Err(error) if error.is_loss() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(locations)
     }
 
     pub async fn point_summary(&self, point: &PointRef) -> Result<PointSummary> {

@@ -187,6 +187,11 @@ impl Store {
         sources.insert(prefix.to_owned(), url.to_owned());
     }
 
+    /// Returns the URL from which this node reads an inherited prefix.
+    pub fn source_url(&self, prefix: &str) -> Option<String> {
+        Some(self.source_of(&format!("{prefix}/points"))?.0)
+    }
+
     pub fn url(&self) -> Option<&str> {
         self.shared.config.url.as_deref()
     }
@@ -488,19 +493,24 @@ impl Store {
 
     /// The bucket from which `key` is read.
     fn bucket(&self, key: &str) -> Result<Arc<Bucket>> {
+        match self.source_of(key) {
+            Some((url, settings)) => self.bucket_at(Some(&url), settings),
+            None => self.bucket_at(self.url(), None),
+        }
+    }
+
+    /// Returns the URL that an inherited key is read from, and its `archive.source.*` settings.
+    fn source_of(&self, key: &str) -> Option<(String, Option<&ArchiveConfig>)> {
         let is_inherited = !self.owns(key);
         let locations = self.shared.locations.lock();
         let mut sources = locations.sources.iter();
-        let source = sources.find(|(prefix, _)| is_inherited && is_within(key, prefix));
-        let Some((_, url)) = source else {
-            return self.bucket_at(self.url(), None);
-        };
+        let (_, url) = sources.find(|(prefix, _)| is_inherited && is_within(key, prefix))?;
         let is_copy = |own: &String| url.ends_with(&format!("/{own}/inherited"));
         let settings = self.shared.config.source.as_deref();
         let settings = settings.filter(|_| !locations.prefix.as_ref().is_some_and(is_copy));
         let moved = settings.and_then(|source| source.url.as_deref());
         let url = moved.map_or_else(|| url.clone(), |root| relocated(url, root));
-        self.bucket_at(Some(&url), settings)
+        Some((url, settings))
     }
 
     /// The bucket in which `key` is written or deleted.

@@ -1,7 +1,7 @@
 //! HTTP client for the admin API.
 //!
-//! Invariant: retries share one deadline, until a request succeeds. A request that may have been executed is retried only
-//! if repeating it is harmless.
+//! Invariant: retries share one deadline, until a request succeeds. A request that may have been
+//! executed is retried only if repeating it is harmless.
 
 mod addresses;
 mod http;

@@ -49,7 +49,7 @@ pub struct ArchiveSource {
 pub enum ArchiveSourceState {
     /// Topics may have records only there.
     Needed,
-    /// Only kept restore points may still need the original objects.
+    /// They are copied, but no restore point says so yet.
     NeededByPoints,
     /// This cluster no longer needs the original objects.
     Unneeded,
@@ -62,6 +62,9 @@ pub struct RestorePoint {
     pub taken_at_ms: i64,
     /// `interval`, `requested`, or `deletion` before a topic's deletion.
     pub reason: String,
+    /// Whether a cluster wrote it that this one was restored from.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherited: bool,
 }
 
 /// The body of `POST /archive/verify`.

@@ -44,7 +44,7 @@ const pointTable = points =>
   table('Restore points', [...points].reverse(), [
     { name: 'Taken', cell: ({ taken_at_ms }) => moment(taken_at_ms) },
     { name: 'Id', kind: 'wide', cell: ({ id }) => h('code', id) },
-    { name: 'Reason', cell: ({ reason }) => words(reason) },
+    { name: 'Reason', cell: ({ reason, inherited }) => words(reason) + (inherited ? ', inherited' : '') },
     { name: 'Action', cell: ({ id }) => action('Verify', () => verify(id)) },
   ])
 

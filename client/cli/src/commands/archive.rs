@@ -74,7 +74,14 @@ impl Archive {
                 if global.output == Output::Json {
                     return json(&points);
                 }
-                let row = |it: RestorePoint| vec![it.id, time::rfc3339(it.taken_at_ms), it.reason];
+                let row = |point: RestorePoint| {
+                    let origin = if point.inherited { ", inherited" } else { "" };
+                    vec![
+                        point.id,
+                        time::rfc3339(point.taken_at_ms),
+                        point.reason + origin,
+                    ]
+                };
                 table(
                     &["POINT", "TAKEN AT", "REASON"],
                     points.into_iter().map(row),
@@ -101,7 +108,11 @@ impl Archive {
                 if job.problem_count == 0 {
                     await_refills(&admin).await?;
                 }
-                report(global, &job, "the restores are finished")
+                report(
+                    global,
+                    &job,
+                    "the restores are finished; copied within the archive",
+                )
             }
             Self::RestoreLost(command) => command.run(global).await,
         }
@@ -153,7 +164,8 @@ async fn await_refills(admin: &Admin) -> Result<(), Failure> {
         };
         if failing_polls > MAX_FAILING_POLLS {
             return Err(Failure::partial(
-                "the refill has not finished, and goes on in the cluster: see `kuorum archive status`",
+                "the refill has not finished, and goes on in the cluster: see `kuorum archive \
+                 status`",
             ));
         }
         tokio::time::sleep(REFILL_POLL_INTERVAL).await;
@@ -179,7 +191,9 @@ fn print_status(status: &ArchiveStatus) -> Result<(), Failure> {
     for source in &status.sources {
         let state = match source.state {
             ArchiveSourceState::Needed => format!("is needed, at {}", source.url),
-            ArchiveSourceState::NeededByPoints => "is needed by older restore points".to_owned(),
+            ArchiveSourceState::NeededByPoints => {
+                "is needed until the next restore point".to_owned()
+            }
             ArchiveSourceState::Unneeded => "is no longer needed by this cluster".to_owned(),
         };
         field("inherited", format!("{} {state}", source.prefix))?;

@@ -24,7 +24,6 @@ pub(crate) async fn get(
     let (archive, image) = (&admin.archive, admin.quorum.image());
     let findings = health::archive::findings(&admin, &image).await;
     let points = archive.point_status();
-    let logs = || image.remote_logs().map(|(_, _, log)| log);
     Json(ArchiveStatus {
         url: archive.url().map(str::to_owned),
         prefix: archive.is_enabled().then(|| archive.prefix()),
@@ -33,8 +32,12 @@ pub(crate) async fn get(
         retention_ms: image.archive_retention().as_millis() as u64,
         newest_point: points.newest.map(|it| it.to_string()),
         newest_point_age_ms: points.age.map(|it| it.as_millis() as u64),
-        chunk_bytes: logs().map(|it| it.bytes).sum(),
-        tiered_partitions: logs().filter(|it| it.has_remote_records()).count() as u64,
+        chunk_bytes: image.remote_logs().map(|(_, _, log)| log.bytes).sum(),
+        tiered_partitions: (image.remote_logs())
+            .filter(|(topic_id, index, log)| {
+                log.has_remote_records() && !image.needs_refill(*topic_id, *index)
+            })
+            .count() as u64,
         sources: archive.sources(&image),
         refilling_partitions: (image.remote_logs())
             .filter(|(topic_id, index, _)| image.needs_refill(*topic_id, *index))
@@ -47,7 +50,7 @@ pub(crate) async fn get(
     })
 }
 
-/// Lists the restore points, oldest first.
+/// Lists the restore points, oldest first. Inherited ones come before this cluster's own.
 #[utoipa::path(get, operation_id = "listRestorePoints", tag = "archive",
     path = "/api/v1/archive/points", params(PageQuery),
     responses((status = 200, body = Page<RestorePoint>), (status = 409)))]
@@ -55,10 +58,17 @@ pub(crate) async fn list_points(
     State(admin): State<Admin>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<RestorePoint>>, ApiError> {
-    let points = listed(&admin).await?.into_iter();
-    let key = |it: &PointRef| format!("{:020}{}", it.id.sequence(), it.id);
+    let (points, store) = (listed(&admin).await?.into_iter(), admin.archive.store());
+    let key = |point: &PointRef| match store.owns(&point.key) {
+        true => format!("{:020}{}", point.id.sequence(), point.id),
+        // A space sorts before every digit.
+        false => format!(" {}", point.id),
+    };
     let found = page(&query, "restore points", points, key)?;
-    Ok(Json(found.map(|it| view(it.id, it.reason))))
+    Ok(Json(found.map(|point| RestorePoint {
+        inherited: !store.owns(&point.key),
+        ..view(point.id, point.reason)
+    })))
 }
 
 /// Writes a restore point with everything that was acknowledged to `acks=all` producers before
@@ -83,10 +93,13 @@ pub(crate) async fn verify(
     State(admin): State<Admin>,
     Body(request): Body<VerifyArchive>,
 ) -> Result<Json<ArchiveJob>, ApiError> {
-    let mut points = listed(&admin).await?;
-    if let Some(wanted) = &request.point {
-        points.retain(|it| it.id.to_string() == *wanted);
-    }
+    let (mut points, store) = (listed(&admin).await?, admin.archive.store());
+    let image = admin.quorum.image();
+    points.retain(|point| match request.point.as_deref() {
+        Some(wanted) => point.id.to_string() == wanted,
+        None if admin.archive.is_enabled() => store.owns(&point.key),
+        None => Some(&*point.id.to_string()) == image.restored_point(),
+    });
     let Some(point) = points.pop() else {
         let which = request.point.as_deref().unwrap_or("yet");
         let detail = format!("there is no restore point {which}");
@@ -137,8 +150,10 @@ pub(crate) async fn latest_copy(
 }
 
 async fn listed(admin: &Admin) -> Result<Vec<PointRef>, ApiError> {
-    admin.archive.check_enabled().map_err(unavailable)?;
-    let points = admin.archive.store().points(&admin.archive.prefix()).await;
+    if admin.quorum.image().archive_sources().is_empty() {
+        admin.archive.check_enabled().map_err(unavailable)?;
+    }
+    let points = admin.archive.all_points().await;
     points.map_err(|error| unavailable(error.to_string()))
 }
 
@@ -147,6 +162,7 @@ fn view(id: PointId, reason: PointReason) -> RestorePoint {
         id: id.to_string(),
         taken_at_ms: id.taken_at().0,
         reason: reason.name().to_owned(),
+        inherited: false,
     }
 }
 

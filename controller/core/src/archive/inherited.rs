@@ -6,28 +6,22 @@
 //! Invariant: the URL changes only after every needed object has been copied intact.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kuorum_admin_api::{ArchiveJob, ArchiveSource, ArchiveSourceState};
-use kuorum_archive::{ArchiveError, ErrorKind, PointRef, Store};
+use kuorum_admin_api::ArchiveJob;
+use kuorum_archive::{ArchiveError, ErrorKind, Store};
 use kuorum_metadata::MetadataImage;
-use kuorum_metadata::archive::{ObjectRef, TailRange, prefix_of};
+use kuorum_metadata::archive::{ObjectRef, TailRange};
 use kuorum_protocol::TopicId;
 use parking_lot::Mutex;
 
 use super::job::Job;
 use super::references::{self, Reference, unless_lasting};
-use super::status::{Problem, ProblemKind, Task};
+use super::status::{Problem, ProblemKind};
 use super::{Archive, thinning};
 
 const PARALLEL_COPIES: usize = 4;
-/// How often the sources are checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// A failed copy is repeated rarely, because each attempt copies the tails and points again.
-const COPY_BACKOFF: Duration = Duration::from_secs(600);
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the key of an inherited object's copy.
 pub(super) fn key(own_prefix: &str, original: &str) -> String {
@@ -47,92 +41,6 @@ pub(super) fn copied(image: &MetadataImage, own_prefix: &str) -> BTreeMap<String
 }
 
 impl Archive {
-    /// Returns the archives that this cluster has inherited.
-    pub fn sources(&self, image: &MetadataImage) -> Vec<ArchiveSource> {
-        let (copied, status) = (copied(image, &self.prefix()), self.status());
-        // Without an archive of its own, a cluster needs no more than its replicas lack.
-        let is_local = self.url().is_none()
-            && image.pending_restores().next().is_none()
-            && !(image.remote_logs()).any(|(_, _, log)| log.has_remote_records());
-        let source = |(prefix, url): (String, String)| {
-            let state = match copied.contains_key(&prefix) {
-                _ if is_local => ArchiveSourceState::Unneeded,
-                false => ArchiveSourceState::Needed,
-                true if status.unneeded_sources.contains(&prefix) => ArchiveSourceState::Unneeded,
-                true => ArchiveSourceState::NeededByPoints,
-            };
-            ArchiveSource { prefix, url, state }
-        };
-        image.archive_sources().into_iter().map(source).collect()
-    }
-
-    /// Copies the inherited objects after a restore that is to finish, and reports sources that
-    /// cannot be read. Runs until the future is dropped.
-    pub(super) async fn watch_sources(&self) {
-        let mut check_at = self.clock.now().monotonic;
-        let mut problems = Vec::new();
-        loop {
-            let (image, now) = (self.quorum.image(), self.clock.now().monotonic);
-            let mut needed = self.sources(&image);
-            needed.retain(|source| source.state == ArchiveSourceState::Needed);
-            if now >= check_at || needed.is_empty() {
-                problems = self.probe_sources(&image, &needed).await;
-                check_at = now
-                    + if problems.is_empty() {
-                        CHECK_INTERVAL
-                    } else {
-                        POLL_INTERVAL * 10
-                    };
-            }
-            let copy = self.jobs.lock().copy.clone().filter(|_| !needed.is_empty());
-            let has_waited = |at| now.since(at) >= COPY_BACKOFF;
-            let is_due =
-                (copy.as_ref()).is_none_or(|job| job.finished_at().is_some_and(has_waited));
-            if is_due
-                && !needed.is_empty()
-                && image.topic_restores().any(|restore| restore.refills)
-                && self.checked_store().is_ok()
-            {
-                self.start_copy();
-            }
-            let failure = copy.and_then(|job| job.view().problems.into_iter().next());
-            let failure = failure.map(|text| format!("inherited objects cannot be copied: {text}"));
-            let failure = failure.map(|text| ProblemKind::Unavailable.with(text));
-            let all = problems.iter().cloned().chain(failure).collect();
-            self.status.lock().report(Task::Sources, all);
-            drop(image);
-            let delay = if needed.is_empty() {
-                CHECK_INTERVAL
-            } else {
-                POLL_INTERVAL
-            };
-            self.clock.sleep(delay).await;
-        }
-    }
-
-    /// Reads one manifest of each source.
-    async fn probe_sources(
-        &self,
-        image: &MetadataImage,
-        sources: &[ArchiveSource],
-    ) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        for source in sources {
-            let mut heads = image
-                .remote_logs()
-                .filter_map(|(_, _, log)| log.manifest.as_ref());
-            let head = heads.find(|head| prefix_of(&head.key) == Some(&source.prefix));
-            drop(heads);
-            if let Some(head) = head
-                && let Err(error) = self.store().uncached().manifest(head).await
-            {
-                let text = format!("{error}; archive.source.* says where inherited objects are");
-                problems.push(ProblemKind::Unavailable.with(text));
-            }
-        }
-        problems
-    }
-
     /// Starts to copy, unless a copy runs. Returns the one that runs now.
     pub fn start_copy(&self) -> ArchiveJob {
         let slot = &mut self.jobs.lock().copy;
@@ -146,17 +54,6 @@ impl Archive {
     /// Returns the latest copy on this controller.
     pub fn latest_copy(&self) -> Option<ArchiveJob> {
         self.jobs.lock().copy.as_ref().map(Job::view)
-    }
-
-    /// A point restores with the URLs of its own time, so the oldest decides what is still needed.
-    pub(super) async fn find_unneeded_sources(&self, oldest: &PointRef) -> Result<(), Problem> {
-        let prefix = self.prefix();
-        if copied(&self.quorum.image(), &prefix).len() > self.status().unneeded_sources.len() {
-            let image = self.store().point_with_backup(oldest).await?.1.image;
-            let unneeded = BTreeSet::from_iter(copied(&image, &prefix).into_keys());
-            self.status.lock().unneeded_sources = unneeded;
-        }
-        Ok(())
     }
 
     async fn copy_all(&self, job: &Job) -> Result<(), Problem> {
@@ -199,6 +96,8 @@ impl Archive {
             }
             let recorded = self.active.locate_archives(&sources).await;
             recorded.map_err(|it| ProblemKind::Unavailable.with(it))?;
+            // If this fails, the next regular point records where the copies are.
+            drop(self.create_point().await);
         }
         Ok(())
     }

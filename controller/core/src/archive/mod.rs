@@ -13,6 +13,7 @@ mod restore_offsets;
 mod restore_search;
 mod restore_topic;
 mod reupload;
+mod sources;
 mod status;
 mod store_check;
 mod thinning;

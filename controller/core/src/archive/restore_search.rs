@@ -7,6 +7,7 @@ use kuorum_archive::{ArchiveError, ErrorKind, PointId, PointRef, PointSummary, S
 use kuorum_protocol::{Offset, TopicId};
 
 use super::Archive;
+use super::references::unless_lasting;
 use crate::point_contents::CONCURRENT_REQUESTS;
 
 /// A restore point that has a topic of the wanted name.
@@ -125,6 +126,20 @@ impl Archive {
         let own = store.prefix().filter(|_| self.is_enabled());
         let inherited = self.quorum.image().archive_sources().into_keys();
         own.into_iter().chain(inherited).collect()
+    }
+
+    /// Returns the inherited points, and then this cluster's own, each oldest first.
+    pub async fn all_points(&self) -> Result<Vec<PointRef>, ArchiveError> {
+        let (store, mut points) = (self.store(), Vec::new());
+        for prefix in self.prefixes(&store).iter().rev() {
+            let listed = store.points(prefix).await;
+            points.extend(match *prefix == self.prefix() {
+                true => listed?,
+                // A source that nothing needs may be gone.
+                false => unless_lasting(listed)?.unwrap_or_default(),
+            });
+        }
+        Ok(points)
     }
 
     pub(super) async fn find_point(

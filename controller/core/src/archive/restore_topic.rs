@@ -175,7 +175,9 @@ impl Archive {
         if !(request.allow_missing || request.dry_run) {
             check_complete(&topic)?;
         }
-        if existing != Some(chosen.topic_id) {
+        // An earlier cluster's points also end with topics that nobody has deleted.
+        let is_named_source = request.point.is_some() && !store.owns(&chosen.point.key);
+        if existing != Some(chosen.topic_id) && !is_named_source {
             // The point may be that of an abandoned deletion, after which the writes went on.
             let was_reopened = store.owns(&chosen.point.key)
                 && !restore::stayed_closed(chosen.topic_id, &point.image, image);

@@ -40,12 +40,11 @@ async fn thin(
 ) -> Result<(), Problem> {
     let store = archive.store();
     let points = store.points(&archive.prefix()).await?;
-    let retained = retained(&points, image);
-    let (Some(oldest), Some(newest)) = (retained.first(), retained.last()) else {
+    let Some(newest) = points.last() else {
         return Ok(());
     };
     store.point(newest).await?;
-    let mut result = archive.find_unneeded_sources(oldest).await;
+    let mut result = Ok(());
     for index in surplus(&points, image.archive_interval()) {
         let point = &points[index];
         if last_of_topics.contains(&point.id) {

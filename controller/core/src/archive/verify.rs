@@ -22,9 +22,11 @@ impl Archive {
             let store = archive.store().uncached().with_retries();
             let result = verify(&store, &point, only.as_deref(), &job).await;
             let is_complete = result.map_err(|error| job.fail(error)).is_ok();
-            archive
-                .record_damage(job.damage(), is_complete && only.is_none())
-                .await;
+            // Health is about this cluster's own points.
+            if store.owns(&point.key) {
+                let is_complete = is_complete && only.is_none();
+                archive.record_damage(job.damage(), is_complete).await;
+            }
         })
     }
 

@@ -47,7 +47,7 @@ pub(super) async fn read(
         }
         ([(prefix, listed)], _) => match point_contents::read(&store, listed).await {
             Ok((point, source)) => {
-                let locations = source.image.archive_locations_at(prefix, url);
+                let locations = store.locations(prefix, &source.image).await?;
                 for (prefix, url) in &locations {
                     store.add_source(prefix, url);
                 }

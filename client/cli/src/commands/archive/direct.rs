@@ -79,6 +79,7 @@ pub(super) async fn points(store: &Store) -> Result<Vec<RestorePoint>, Failure> 
             id: point.id.to_string(),
             taken_at_ms: point.id.taken_at().0,
             reason: point.reason.name().to_owned(),
+            inherited: false,
         }));
     }
     Ok(all)
@@ -94,14 +95,23 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
     let [(prefix, listed)] = found[..] else {
         return Err(Failure::refused(match wanted {
             Some(id) => format!("there is no restore point {id}"),
-            None => "several quorums have written restore points there: choose one with --point"
-                .to_owned(),
+            None => {
+                let newest = found
+                    .iter()
+                    .map(|(prefix, point)| format!("\n  {} in {prefix}", point.id));
+                format!(
+                    "several quorums have written restore points there. Choose one with --point. \
+                     The newest are:{}",
+                    String::from_iter(newest)
+                )
+            }
         }));
     };
     let store = store.with_retries();
     let (point, backup) = store.point_with_backup(listed).await.map_err(failure)?;
     let url = store.url().unwrap_or_default();
-    for (source, location) in backup.image.archive_locations_at(prefix, url) {
+    let locations = store.locations(prefix, &backup.image).await;
+    for (source, location) in locations.map_err(failure)? {
         // The point's own objects are not read with the settings for inherited ones.
         if source != *prefix && location != url {
             store.add_source(&source, &location);

@@ -115,7 +115,7 @@ async fn report(global: &Global, with_json: bool) -> Result<(), Failure> {
         "The cluster is restored. Offsets from each partition's end on are used again, so restart \
          the clients and correct offsets that they store elsewhere. Check `kuorum status`, set any \
          retention that was lifted, and add the other controllers. Keep the archive that it was \
-         restored from for as long as `kuorum archive status` says.",
+         restored from until the health note ARCHIVE_INHERITED ends.",
     );
     restore_progress::check_complete(&report.topics)
 }
