@@ -61,6 +61,7 @@ async fn report(services: WeakServices) -> Response {
         url: services.config.archive.url.clone(),
         problems: listed.collect(),
         omitted: problems.len().saturating_sub(MAX_PROBLEMS),
+        refills: services.archive.refills(),
     };
     Json(report).into_response()
 }

@@ -17,6 +17,9 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, 
 
 use super::{Decision, brokers};
 
+/// How many topics that were deleted without a restore point health can name.
+const MAX_UNSAVED_DELETIONS: usize = 100;
+
 /// Records the URL of the objects under `prefix`, or with `None` forgets it.
 pub fn locate(image: &MetadataImage, prefix: &str, url: Option<&str>) -> Vec<MetadataRecord> {
     let is_new = image.supports_archive() && image.archive_location(prefix) != url;
@@ -50,6 +53,9 @@ pub fn note_unsaved_deletion(
     };
     let mut records = Vec::from_iter(topics.iter().map(event));
     if image.supports_refills() && !topics.is_empty() {
+        let mut topics = topics;
+        topics.extend(image.unsaved_deletions(at));
+        topics.truncate(MAX_UNSAVED_DELETIONS);
         let text = serde_json::to_string(&UnsavedDeletion { topics, at });
         let text = text.expect("strings and numbers serialize");
         records.push(MetadataRecord::quorum_setting(UNSAVED_DELETION, text));

@@ -116,7 +116,16 @@ fn conflict(image: &MetadataImage, topic: &str) -> Option<String> {
     let reason = if is_on(image, topic, TIERING) {
         "remote.storage.enable=true"
     } else if image.depends_on_archive(topic) {
-        "records that only the archive holds"
+        match image
+            .topic(topic)
+            .and_then(|topic| image.topic_restore(topic.id))
+        {
+            Some(_) => {
+                "records that only the archive holds. `kuorum archive copy-inherited` brings them \
+                 back to its replicas, and waits for that"
+            }
+            None => "records that only the archive holds",
+        }
     } else {
         return None;
     };

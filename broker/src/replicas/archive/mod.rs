@@ -54,6 +54,8 @@ pub struct Archive {
     store: Store,
     confirmed: AtomicBool,
     problems: Mutex<BTreeMap<(Key, &'static str), Problem>>,
+    /// The percentage of offsets that each running refill has downloaded.
+    refills: Mutex<BTreeMap<Key, u8>>,
 }
 
 /// Why work on one replica keeps failing.
@@ -87,6 +89,7 @@ impl Archive {
             store: Store::new(&config.archive, memory, clock.clone()),
             confirmed: AtomicBool::new(false),
             problems: Mutex::default(),
+            refills: Mutex::default(),
         }
     }
 
@@ -145,6 +148,16 @@ impl Archive {
         let mut problems = self.problems.lock();
         problems.retain(|(key, _), _| self.replicas.get(key.0, key.1).is_some());
         problems.values().cloned().collect()
+    }
+
+    /// Returns the running refills, and how many percent each has.
+    pub fn refills(&self) -> Vec<(TopicId, PartitionIndex, u8)> {
+        let refills = self.refills.lock();
+        Vec::from_iter(
+            refills
+                .iter()
+                .map(|(key, percent)| (key.0, key.1, *percent)),
+        )
     }
 
     /// Sets or clears the reason why `activity` fails for a replica.

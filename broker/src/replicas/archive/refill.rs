@@ -4,12 +4,14 @@
 //! after a restart. It stops before the disk is short of space.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use kuorum_partition::Refill;
 use kuorum_partition::replica_set::Key;
+use kuorum_protocol::Offset;
 use kuorum_storage::log::Prefix;
 use kuorum_storage::{AnyDir, Dir, SpaceLevel};
 use tracing::{info, warn};
@@ -55,7 +57,9 @@ async fn refill(
         hosted: &hosted,
         plan: &plan,
     };
-    let Some(mut prefix) = Box::pin(download.run(parent.clone())).await? else {
+    let downloaded = Box::pin(download.run(parent.clone())).await;
+    archive.refills.lock().remove(&hosted.key());
+    let Some(mut prefix) = downloaded? else {
         return Ok(false);
     };
     let replica = Arc::clone(&hosted);
@@ -111,6 +115,7 @@ impl Download<'_> {
             while prefix.end_offset() < until
                 && let Some(records) = pieces.try_next().await?
             {
+                self.record_progress(prefix.end_offset());
                 self.throttle(records.len()).await;
                 let plan = current_plan(self.archive, self.hosted);
                 if plan.is_none_or(|plan| plan.offsets.end != until) {
@@ -148,6 +153,13 @@ impl Download<'_> {
             }
         };
         self.hosted.disk_threads().run(open).await
+    }
+
+    fn record_progress(&self, reached: Offset) {
+        let Range { start, end } = self.plan.offsets;
+        let percent = 100 * i128::from(reached.0 - start.0) / i128::from(end.0 - start.0).max(1);
+        let percent = u8::try_from(percent).unwrap_or_default();
+        (self.archive.refills.lock()).insert(self.hosted.key(), percent);
     }
 
     async fn throttle(&self, bytes: usize) {

@@ -194,7 +194,8 @@ settings! {
         /// The bytes per second at which a broker uploads chunks to the archive.
         remote_log_manager_copy_max_bytes_per_second: u64 =
             "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, dynamic();
-        /// The bytes per second at which a broker reads from the archive for consumers.
+        /// The bytes per second at which a broker reads from the archive for consumers, and at
+        /// which it refills restored replicas.
         remote_log_manager_fetch_max_bytes_per_second: u64 =
             "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, dynamic();
         /// How often a leader looks for records to upload to the archive or to expire there.

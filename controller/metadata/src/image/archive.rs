@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
-use kuorum_protocol::{PartitionIndex, TopicId};
+use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
 use super::configs::{TRANSACTION_STATE, is_internal_topic};
 use super::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RESTORE_LEVEL, TopicImage};
@@ -17,6 +17,8 @@ use crate::record::{ConfigResource, MetadataRecord};
 use crate::restore::{
     POINT_SEQUENCE, RESTORED_POINT, TopicRestore, UNSAVED_DELETION, UnsavedDeletion,
 };
+
+const UNSAVED_DELETION_MS: i64 = 10 * 60_000;
 
 type Key = (TopicId, PartitionIndex);
 
@@ -143,8 +145,13 @@ impl MetadataImage {
         self.quorum_setting(POINT_SEQUENCE)?.parse().ok()
     }
 
-    pub fn unsaved_deletion(&self) -> Option<UnsavedDeletion> {
-        serde_json::from_str(self.quorum_setting(UNSAVED_DELETION)?).ok()
+    /// The topics that were deleted without a complete restore point, newest first, until there
+    /// has been no such deletion for ten minutes.
+    pub fn unsaved_deletions(&self, now: Timestamp) -> Vec<String> {
+        let text = self.quorum_setting(UNSAVED_DELETION);
+        let deletion = text.and_then(|text| serde_json::from_str::<UnsavedDeletion>(text).ok());
+        let recent = deletion.filter(|last| now.millis_since(last.at) < UNSAVED_DELETION_MS);
+        recent.map_or_else(Vec::new, |deletion| deletion.topics)
     }
 
     /// Whether a topic refuses produces, because it is about to be deleted or replaced.

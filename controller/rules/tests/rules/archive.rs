@@ -7,8 +7,8 @@ use kuorum_metadata::image::KUORUM_VERSION;
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_metadata::rpc::archive::ArchiveChange::{self, AdvanceStart, Commit, Remove, Restored};
 use kuorum_metadata::rpc::archive::{AlterArchive, AlterArchivesRequest};
-use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
-use kuorum_rules::archive::{alter, forget_chunks, locate};
+use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
+use kuorum_rules::archive::{alter, forget_chunks, locate, note_unsaved_deletion};
 
 use crate::world::World;
 
@@ -292,5 +292,17 @@ fn chunks_are_forgotten_only_if_the_leader_has_their_records() {
             let late = send(&mut world, (1, 0), &[Commit(untiered(2, 2, 20))]);
             assert_eq!(ErrorCode::from(late), ErrorCode::InvalidUpdateVersion);
         }
+    }
+}
+
+#[test]
+fn deletions_without_a_point_are_named_until_ten_minutes_after_the_last() {
+    let mut world = world();
+    for (topic, minute, named) in [("a", 0, "a"), ("b", 9, "b a"), ("c", 19, "c")] {
+        let at = Timestamp(minute * 60_000);
+        for record in note_unsaved_deletion(&world.image, vec![topic.to_owned()], at) {
+            world.put(record);
+        }
+        assert_eq!(world.image.unsaved_deletions(at).join(" "), named);
     }
 }

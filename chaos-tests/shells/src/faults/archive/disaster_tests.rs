@@ -48,6 +48,19 @@ async fn transact(lab: &ArchiveLab, topics: &[&str], count: usize) -> Result<()>
     Ok(())
 }
 
+async fn wait_for_lost_partitions(lab: &ArchiveLab) -> Result<()> {
+    eventually(SETTLE, async || {
+        let health = lab.operator.get("/cluster/health").await?.to_string();
+        let is_offered = health.contains("restore-lost") && !health.contains("elect-leaders");
+        ensure!(is_offered && !health.contains("FENCED"), "{health}");
+        let dry_run = json!({ "dry_run": true });
+        let plan = lab.operator.post("/archive/restore-lost", &dry_run).await?;
+        ensure!(!plan.to_string().contains("is lost too"), "{plan}");
+        Ok(())
+    })
+    .await
+}
+
 #[test]
 fn brokers_that_all_lose_their_disks_get_whole_transactions_back() {
     ArchiveLab::run(1, &RARE_CHUNKS, async |lab| {
@@ -61,13 +74,7 @@ fn brokers_that_all_lose_their_disks_get_whole_transactions_back() {
         let brokers = BROKERS.map(Machine::Broker);
         lab.wipe(&brokers).await?;
         lab.cluster.start(&brokers);
-        eventually(SETTLE, async || {
-            let health = lab.operator.get("/cluster/health").await?.to_string();
-            let is_offered = health.contains("restore-lost") && !health.contains("elect-leaders");
-            ensure!(is_offered && !health.contains("FENCED"), "{health}");
-            Ok(())
-        })
-        .await?;
+        wait_for_lost_partitions(lab).await?;
         let plan = lab
             .operator
             .post("/archive/restore-lost", &json!({}))
@@ -191,6 +198,7 @@ fn a_wrong_retention_deletes_no_point_within_a_day() {
         let written = chunked(lab).await?;
         delete(lab).await?;
         set_default(lab, "archive.retention.ms", "90").await?;
+        wait_for_status(lab, "ARCHIVE_SHORT_RETENTION").await?;
         sleep(Duration::from_secs(20)).await;
         for _ in 0..5 {
             lab.collect_once().await?;
@@ -259,6 +267,25 @@ fn an_unreadable_source_is_a_problem() {
         wait_for_status(lab, "archive.source.*")
             .await
             .context("health")
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_restore_of_lost_partitions_ends_without_those_that_were_added_later() {
+    ArchiveLab::run(9, &[], async |lab| {
+        chunked(lab).await?;
+        let point = lab.create_point().await?;
+        let grow = json!({ "count": 2, "confirm": "t" });
+        lab.operator.post("/topics/t/partitions", &grow).await?;
+        lab.operator.wait_until_in_sync().await?;
+        let brokers = BROKERS.map(Machine::Broker);
+        lab.wipe(&brokers).await?;
+        lab.cluster.start(&brokers);
+        wait_for_lost_partitions(lab).await?;
+        let request = json!({ "point": point });
+        lab.operator.post("/archive/restore-lost", &request).await?;
+        report(lab, "t").await.map(drop)
     })
     .unwrap();
 }

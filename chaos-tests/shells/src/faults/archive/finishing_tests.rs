@@ -87,6 +87,18 @@ fn a_restored_topic_outlasts_the_store_even_if_its_refill_was_interrupted() {
 }
 
 #[test]
+fn health_shows_the_progress_of_a_refill() {
+    let rate = "remote.log.manager.fetch.max.bytes.per.second";
+    ArchiveLab::run(8, &[(rate, "500")], async |lab| {
+        chunked(lab).await?;
+        delete(lab).await?;
+        restore(lab, json!({})).await?;
+        wait_for_status(lab, " %").await
+    })
+    .unwrap();
+}
+
+#[test]
 fn a_rehearsal_is_finished_only_on_command() {
     ArchiveLab::run(2, &[], async |lab| {
         let written = chunked(lab).await?;
@@ -109,15 +121,37 @@ fn a_restored_cluster_copies_its_source_with_the_points_of_deleted_topics() {
         let (deleted, tiered) = (chunked(lab).await?, fill(lab).await?);
         delete(lab).await?;
         let source = format!("{URL}/{}/", lab.archive()?.prefix());
-        lab.restore_cluster(Some(&lab.create_point().await?))
-            .await?;
-        wait_for_status(lab, "/inherited").await?;
+        let inherited = lab.create_point().await?;
+        lab.restore_cluster(Some(&inherited)).await?;
+        wait_for_status(lab, r#""state":"unneeded""#).await?;
         remove_below(lab, &source);
         lab.collect_garbage().await?;
+        let points = lab.operator.get("/archive/points").await?;
+        ensure!(points.to_string().contains(&inherited), "{points}");
+        lab.verify(&inherited).await?;
         assert_eq!(lab.read("ledger").await?, tiered);
         restore(lab, json!({})).await?;
         wait_until_local(lab, "t").await?;
         assert_eq!(lab.read("t").await?, deleted);
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn points_from_before_the_copy_restore_without_the_source() {
+    ArchiveLab::run(7, &[], async |lab| {
+        let written = fill(lab).await?;
+        let source = format!("{URL}/{}/", lab.archive()?.prefix());
+        lab.begin_restore(Some(&lab.create_point().await?)).await?;
+        lab.confirm(true).await?;
+        lab.wait_until_restored().await?;
+        let early = eventually(SETTLE, async || lab.create_point().await).await?;
+        assert_eq!(copy_inherited(lab).await?, json!([]));
+        wait_for_status(lab, r#""state":"unneeded""#).await?;
+        remove_below(lab, &source);
+        lab.restore_cluster(Some(&early)).await?;
+        assert_eq!(lab.read("ledger").await?, written);
         Ok(())
     })
     .unwrap();
@@ -142,6 +176,8 @@ fn a_cluster_without_an_archive_opens_from_tails_and_finds_a_source_that_has_mov
         lab.confirm(true).await?;
         lab.wait_until_restored().await?;
         assert_eq!(lab.read("t").await?, written);
+        lab.verify(&point).await?;
+        wait_for_status(lab, r#""url":"s3://moved""#).await?;
         wait_for_status(lab, r#""state":"unneeded""#).await
     })
     .unwrap();

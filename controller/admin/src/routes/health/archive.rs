@@ -1,5 +1,7 @@
 //! The health of the archive.
 
+use std::collections::BTreeMap;
+
 use kuorum_admin_api::ArchiveSourceState;
 use kuorum_controller_core::archive::{Archive, ProblemKind};
 use kuorum_controller_core::quorum::controller_name;
@@ -9,9 +11,6 @@ use kuorum_protocol::BrokerId;
 
 use super::finding::{Finding, Item};
 use crate::Admin;
-
-/// For how long a deletion without a restore point is reported.
-const UNSAVED_DELETION_MS: i64 = 10 * 60_000;
 
 /// For each kind of problem: its code, its cause and its cure.
 const REASONS: [(ProblemKind, &str, &str, &str); 7] = [
@@ -93,16 +92,24 @@ pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Findin
         });
         findings.push(Finding::problem(code, items, cause, cure));
     }
+    findings.extend(unfinished_restores(image, &reports));
     findings.push(failing_partitions(image, reports));
-    findings.extend(unfinished_restores(image));
+    findings.push(short_retention(archive, image));
     findings.push(unsaved_deletion(admin, image));
     let sources = archive.sources(image).into_iter();
-    let needed = sources.filter(|it| it.state == ArchiveSourceState::Needed);
+    let needed = sources.filter(|it| it.state != ArchiveSourceState::Unneeded);
+    let is_copying = image.topic_restores().any(|restore| restore.refills);
     findings.push(Finding::note(
         "ARCHIVE_INHERITED",
         needed.map(|it| Item::cluster(format!("{}/{}", it.url, it.prefix))),
-        "old records are read from the archive of the cluster that this one was restored from. \
-         Keep it until this note ends. After a rehearsal, run `kuorum archive copy-inherited`",
+        format!(
+            "this cluster needs the archive of the one that it was restored from. Keep that until \
+             this note ends, {}",
+            match is_copying {
+                true => "which it does by itself",
+                false => "after `kuorum archive copy-inherited`",
+            }
+        ),
     ));
     findings.push(Finding::note(
         "ARCHIVE_OTHER_CLUSTERS",
@@ -138,8 +145,8 @@ fn unreported(
         let me = controller_name(admin.config.node_id);
         let text = used.map(|url| {
             format!(
-                "{me} has no archive.url, and the cluster uses {url}; to stop using it, set \
-                 log.archive.enable=false as the brokers' default"
+                "{me} has no archive.url, and the cluster uses {url}; to stop using it, see \
+                 docs/archive.md#turning-it-off"
             )
         });
         return Vec::from_iter(text.map(|text| (ProblemKind::NotShared, text)));
@@ -154,14 +161,30 @@ fn unreported(
 }
 
 /// Notes the restored partitions whose replicas lack their older records.
-fn unfinished_restores(image: &MetadataImage) -> [Finding; 2] {
+fn unfinished_restores(
+    image: &MetadataImage,
+    reports: &[(BrokerId, Option<ArchiveReport>)],
+) -> [Finding; 2] {
+    let mut progress = BTreeMap::<_, String>::new();
+    for (broker, report) in reports {
+        for &(topic_id, index, percent) in report.iter().flat_map(|report| &report.refills) {
+            let text = format!(", broker-{broker} has {percent} %");
+            progress
+                .entry((topic_id, index))
+                .or_default()
+                .push_str(&text);
+        }
+    }
     let (mut refilling, mut idle) = (Vec::new(), Vec::new());
     for (topic_id, index, log) in image.remote_logs() {
         if let Some(topic) = image.topic_by_id(topic_id)
             && image.lacks_restored_records(topic_id, index)
         {
-            let item = Item::partition(&topic.name, index).detail(format!("({} bytes)", log.bytes));
+            let running = progress.remove(&(topic_id, index)).unwrap_or_default();
+            let detail = format!("({} bytes{running})", log.bytes);
+            let item = Item::partition(&topic.name, index).detail(detail);
             match image.needs_refill(topic_id, index) {
+                true if !running.is_empty() => refilling.insert(0, item),
                 true => refilling.push(item),
                 false => idle.push(item),
             }
@@ -184,17 +207,26 @@ fn unfinished_restores(image: &MetadataImage) -> [Finding; 2] {
 }
 
 fn unsaved_deletion(admin: &Admin, image: &MetadataImage) -> Finding {
-    let now = admin.clock.wall();
-    let deletion = image.unsaved_deletion();
-    let recent = deletion.filter(|deletion| now.millis_since(deletion.at) < UNSAVED_DELETION_MS);
-    let topics = recent.into_iter().flat_map(|deletion| deletion.topics);
+    let topics = image.unsaved_deletions(admin.clock.wall());
     Finding::problem(
         "ARCHIVE_MISSED_DELETION",
-        topics.map(|topic| Item::topic(&topic)),
+        topics.iter().map(|topic| Item::topic(topic)),
         "these topics were deleted without a complete restore point, so a restore lacks their \
          newest records",
         "if that was a mistake, see docs/operations.md#getting-deleted-records-back at once. This \
          problem ends after ten minutes",
+    )
+}
+
+/// A retention below the interval is most likely meant in another unit.
+fn short_retention(archive: &Archive, image: &MetadataImage) -> Finding {
+    let retention = image.archive_retention();
+    let is_short = archive.is_enabled() && retention < image.archive_interval();
+    Finding::note(
+        "ARCHIVE_SHORT_RETENTION",
+        is_short.then(|| Item::cluster(format!("archive.retention.ms={}", retention.as_millis()))),
+        "this is less than archive.interval.ms, so every restore point but the newest is deleted \
+         after a day. Raising it keeps those that are still there",
     )
 }
 
@@ -210,8 +242,8 @@ fn behind(archive: &Archive) -> Finding {
         "ARCHIVE_BEHIND",
         (points.behind && archive.is_enabled()).then_some(why),
         format!("{newest}, so a disaster would lose more than three intervals"),
-        "a point needs the store, and a leader for the internal topics and those that transactions use. Bring them back, or \
-         exclude a topic with archive.enable=false",
+        "a point needs the store, and a leader for the internal topics and those that transactions \
+         use. Bring them back, or exclude a topic with archive.enable=false",
     )
 }
 

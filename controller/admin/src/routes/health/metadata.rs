@@ -55,7 +55,8 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
         "OFFLINE_LOG_DIRECTORIES",
         offline_directories(image).into_iter().map(Item::cluster),
         "a log directory has failed or did not come back with its broker: its replicas are out of sync and cannot lead",
-        "the broker's log says what went wrong. A disk that hung is used again once it responds; otherwise repair or replace it and start the broker again",
+        "the broker's log says what went wrong. A disk that hung is used again once it responds; \
+         otherwise repair or replace it and start the broker again",
     ));
     reasons.extend(offline_partitions(image));
     reasons.extend(under_min_isr(image));
@@ -137,11 +138,12 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
     }
     offline
         .into_iter()
-        .map(|((broker, directory), replicas)| {
-            match directory {
-                DirectoryId::LOST => format!("broker-{broker}, not created because a directory failed or hangs: {replicas} replica(s)"),
-                _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
-            }
+        .map(|((broker, directory), replicas)| match directory {
+            DirectoryId::LOST => format!(
+                "broker-{broker}, not created because a directory failed or hangs: \
+                     {replicas} replica(s)"
+            ),
+            _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
         })
         .collect()
 }
