@@ -279,7 +279,7 @@ migration: $$(PROGRAMS) ## mirror from Apache Kafka: any of PARTS="records strea
 	CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: archive-s3
-archive-s3: $$(PROGRAMS) ## the archive against a real S3 server: any of PARTS="clients outages settings objects restores"; MB=2000 is what the last writes
+archive-s3: $$(PROGRAMS) ## the archive against a real S3 server: PARTS as in chaos-tests/README.md; MB=2000 is what `restores` writes
 	CLIENTS=archive PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: page-test page-smoke screenshot bench-page

@@ -6,16 +6,17 @@ import sys
 import clients
 import cluster
 import failures
+import mistakes
 import restores
 from bucket import open_bucket
-from check import check, end
+from check import check, end, equal
 
 PARTS = {
     "clients": clients.run,
     "outages": failures.outages,
     "settings": failures.settings,
     "objects": failures.objects,
-    # Last, because it replaces the cluster.
+    "mistakes": mistakes.run,
     "restores": restores.run,
 }
 
@@ -26,10 +27,11 @@ def main() -> None:
         sys.exit(f"no part is called {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
     with open_bucket() as bucket:
         for part in chosen:
-            cluster.restart(bucket.settings)
-            cluster.wait_until_ready()
+            bucket.settings["archive.url"] = f"s3://kuorum/{part}"
+            cluster.recreate(bucket.settings)
             PARTS[part](bucket)
-        check("no answer or log has a key")(lambda: cluster.assert_never_shown(bucket.keys))
+            check("no answer or log has a key")(lambda: cluster.assert_never_shown(bucket.keys))
+        check("every upload has a checksum")(lambda: equal(bucket.unchecked_uploads, [], "uploads"))
     end()
 
 

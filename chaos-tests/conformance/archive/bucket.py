@@ -26,6 +26,8 @@ class Bucket(ThreadingHTTPServer):
         self.fault: Fault | None = None
         # The path and query of each successful PUT.
         self.uploads: list[str] = []
+        # Those of them without a checksum, which a bucket with Object Lock refuses.
+        self.unchecked_uploads: list[str] = []
 
     @contextmanager
     def failing(self, fault: Fault) -> Iterator[None]:
@@ -70,6 +72,8 @@ class Proxy(BaseHTTPRequestHandler):
             response = garage.getresponse()
             if self.command == "PUT" and response.status == 200:
                 self.server.uploads.append(self.path)
+                if "x-amz-checksum-sha256" not in self.headers:
+                    self.server.unchecked_uploads.append(self.path)
             self.answer(response.status, response.getheaders(), response.read())
 
     def answer(self, status: int, headers: list[tuple[str, str]], body: bytes) -> None:

@@ -35,6 +35,14 @@ def control(*arguments: str) -> None:
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
+def recreate(settings: dict[str, str]) -> None:
+    """Replaces the cluster with an empty one."""
+    control("clean")
+    control("up")
+    restart(settings)
+    wait_until_ready()
+
+
 def restart(settings: dict[str, str], nodes: str = "*") -> None:
     """Restarts the cluster, with new settings on the nodes whose names match `nodes`."""
     control("down")

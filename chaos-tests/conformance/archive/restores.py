@@ -4,7 +4,8 @@ import os
 import shlex
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
 from xml.etree import ElementTree
@@ -13,6 +14,7 @@ import cluster
 from bucket import Bucket
 from check import check, equal
 from failures import Log
+from matrix import CLIENTS, Reader
 from waiting import wait_for
 
 MEGABYTES = int(os.environ.get("MB") or 2000)
@@ -22,6 +24,9 @@ DOCS = Path(__file__).resolve().parents[3] / "docs"
 MANUAL = (DOCS / "archive.md").read_text() + (DOCS / "recovery.md").read_text()
 PROGRAMS = Path(os.environ["KUORUM"]).parent
 MOVED, OWN = "moved", "restored"
+STOCK_CLIENTS = ("librdkafka", "java", "franz-go", "sarama")
+# What a reader program gets through within its timeout.
+RECORDS_PER_READ = 2000
 
 
 def documented(command: str, *extra: str, values: dict[str, str] | None = None) -> None:
@@ -57,6 +62,15 @@ def assert_read(log: Log) -> None:
     equal(log.read(TIMEOUT), log.written, "records")
 
 
+def assert_read_by_stock_clients(log: Log) -> None:
+    for client in (client for client in CLIENTS if client.name in STOCK_CLIENTS):
+        with closing(Reader(client)) as reader:
+            for first in range(0, len(log.written), RECORDS_PER_READ):
+                wanted = log.written[first : first + RECORDS_PER_READ]
+                read = reader.read("assign", log.name, client.name, wanted[-1][0], "read_committed")
+                equal(read, wanted, f"records of {client.name}")
+
+
 def keys(bucket: Bucket, path: str) -> list[str]:
     found: list[str] = []
     while True:
@@ -68,11 +82,12 @@ def keys(bucket: Bucket, path: str) -> list[str]:
         found += page
 
 
-def restore_cluster(own_url: str | None, *confirmation: str) -> None:
+def found_quorum(source_url: str, settings: Mapping[str, str | None]) -> None:
+    """Empties every disk, and takes the documented steps up to the confirmation."""
     cluster.control("down")
-    cluster.configure({"archive.url": own_url})
+    cluster.configure(settings)
     cluster_id = (cluster.DIRECTORY / "cluster_id").read_text().strip()
-    values = {"CLUSTER_ID": cluster_id, "s3://BUCKET/PATH": f"s3://kuorum/{MOVED}"}
+    values = {"CLUSTER_ID": cluster_id, "s3://BUCKET/PATH": source_url}
     for role, node in (("controller", 1), ("broker", 1), ("broker", 2), ("broker", 3)):
         home, file = cluster.DIRECTORY / f"{role}-{node}", f"{role}.properties"
         shutil.rmtree(home / "data")
@@ -87,6 +102,10 @@ def restore_cluster(own_url: str | None, *confirmation: str) -> None:
         return is_ready and len(cluster.query("cluster", "recover", "--dry-run")["brokers"]) == 3
 
     wait_until("the plan lists every broker", has_all_brokers)
+
+
+def restore_cluster(source_url: str, own_url: str | None, *confirmation: str) -> None:
+    found_quorum(source_url, {"archive.url": own_url})
     documented(" ".join(["kuorum cluster recover", *confirmation]), "--yes")
 
 
@@ -123,9 +142,9 @@ def run(bucket: Bucket) -> None:
     @check("the bucket moves")
     def _() -> None:
         cluster.control("down")
-        for key in keys(bucket, "archive"):
+        for key in keys(bucket, "restores"):
             content = bucket.call("GET", f"/kuorum/{key}")
-            bucket.call("PUT", f"/kuorum/{MOVED}/{key.removeprefix('archive/')}", content)
+            bucket.call("PUT", f"/kuorum/{MOVED}/{key.removeprefix('restores/')}", content)
             bucket.call("DELETE", f"/kuorum/{key}")
         cluster.configure({"archive.url": f"s3://kuorum/{MOVED}"})
         cluster.start()
@@ -142,16 +161,16 @@ def run(bucket: Bucket) -> None:
         with bucket.failing(lambda method, _: None if method in ("GET", "HEAD") else (403, "")):
             verify = f"kuorum archive verify --url {example} --archive-config {file}"
             documented(verify, values=values)
-            restore_cluster(None, "--rehearsal")
+            restore_cluster(f"s3://kuorum/{MOVED}", None, "--rehearsal")
             assert_read(log)
 
     @check("a restored cluster outlives its source and a broker")
     def _() -> None:
-        restore_cluster(f"s3://kuorum/{OWN}")
+        restore_cluster(f"s3://kuorum/{MOVED}", f"s3://kuorum/{OWN}")
         wait_until_finished(log)
         for key in keys(bucket, MOVED):
             bucket.call("DELETE", f"/kuorum/{key}")
         cluster.control("kill", "broker", "1")
-        assert_read(log)
+        assert_read_by_stock_clients(log)
         create_point()
         documented("kuorum archive verify")
