@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kuorum_archive::PointId;
 use kuorum_metadata::command::Command;
 use kuorum_metadata::image::{MetadataImage, is_internal_topic};
-use kuorum_metadata::rpc::RpcError;
-use kuorum_protocol::{ErrorCode, TopicId};
+use kuorum_protocol::TopicId;
 use kuorum_rules::{Decision, archive};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -93,33 +93,22 @@ impl Active {
         deleted.map(|it| it.topic_id).collect()
     }
 
-    /// Runs `delete` after the last point of `topics`. As in Kafka, the deletion continues if its
-    /// request times out. Otherwise a client with a short timeout could never delete a topic.
+    /// Runs `delete` after the last point of `topics`, and passes it why that has failed. As in
+    /// Kafka, the deletion continues if its request times out. Otherwise a client with a short
+    /// timeout could never delete a topic.
     pub(super) async fn after_last_point<R: Send + 'static>(
         &self,
         topics: Vec<TopicId>,
-        is_required: bool,
-        delete: impl Future<Output = Result<R, RpcError>> + Send + 'static,
-    ) -> Option<Result<R, RpcError>> {
+        delete: impl FnOnce(Option<String>) -> BoxFuture<'static, R> + Send + 'static,
+    ) -> Option<R> {
         let (this, (sender, reply)) = (self.clone(), oneshot::channel());
         let task = async move {
             let closed = this.close_topics(topics.clone()).await;
-            let result = match &closed.point {
-                Ok(_) => delete.await,
-                Err(cause) if is_required => Err(RpcError::new(
-                    ErrorCode::PolicyViolation,
-                    format!(
-                        "nothing was deleted, because the newest records could not be restored \
-                         afterwards: {cause}. `kuorum archive status` says more"
-                    ),
-                )),
-                Err(cause) => {
-                    let before = this.inner.quorum.image();
-                    let result = delete.await;
-                    this.note_unsaved_deletion(&before, &topics, cause).await;
-                    result
-                }
-            };
+            let before = this.inner.quorum.image();
+            let result = delete(closed.point.as_ref().err().cloned()).await;
+            if let Err(cause) = &closed.point {
+                this.note_unsaved_deletion(&before, &topics, cause).await;
+            }
             drop(sender.send(result));
         };
         self.inner

@@ -2,10 +2,13 @@
 //! and quorum status.
 
 use kuorum_metadata::MetadataRecord;
-use kuorum_metadata::command::{Command, CommandReply, MeteredReply, QuotaClient};
+use kuorum_metadata::command::{
+    Command, CommandReply, DeleteTopics, MeteredReply, Outcome, QuotaClient,
+};
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
 use kuorum_metadata::record::{Actor, SalvageHistory};
 use kuorum_metadata::rpc::{QuorumObserver, QuorumReply, QuorumVoter, RpcError};
+use kuorum_protocol::ErrorCode;
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 use kuorum_rules::features::{self, ControllerFeatures};
 use kuorum_rules::recovery::{self, Choices, Plan, Survey};
@@ -211,17 +214,58 @@ impl Active {
         if archived.is_empty() || request_id.is_some_and(is_repeat) {
             return self.execute(command, request_id, actor, client).await;
         }
-        let is_required =
-            matches!(&command, Command::DeleteTopics(request) if request.require_point);
         let (this, client) = (self.clone(), client.cloned());
-        let delete = async move {
-            this.execute(command, request_id, actor, client.as_ref())
-                .await
+        let delete = async move |failure| match (command, failure) {
+            (Command::DeleteTopics(request), Some(cause)) if request.require_point => {
+                this.refuse_deletion(&request, request_id, cause).await
+            }
+            (command, _) => {
+                this.execute(command, request_id, actor, client.as_ref())
+                    .await
+            }
         };
-        let reply = self
-            .after_last_point(archived, is_required, Box::pin(delete))
-            .await;
-        reply.unwrap_or_else(|| Err(self.not_controller()))
+        let reply = self.after_last_point(archived, |failure| Box::pin(delete(failure)));
+        reply.await.unwrap_or_else(|| Err(self.not_controller()))
+    }
+
+    /// Records the refusal, because a broker repeats its request sooner than a point can fail, and
+    /// no repetition may delete the topics afterwards.
+    async fn refuse_deletion(
+        &self,
+        request: &DeleteTopics,
+        request_id: Option<Uuid>,
+        cause: String,
+    ) -> Result<(MeteredReply, Option<i64>), RpcError> {
+        let refusal = Outcome {
+            error: ErrorCode::PolicyViolation.code(),
+            message: Some(format!(
+                "nothing was deleted, because the newest records could not be restored \
+                 afterwards: {cause}. `kuorum archive status` says more"
+            )),
+        };
+        let decided = self.decide_with(|state, _, _| {
+            let mut records = Vec::new();
+            let earlier = request_id.and_then(|id| self.earlier_reply(state, id));
+            let reply = earlier.unwrap_or_else(|| {
+                let mut results = kuorum_rules::topics::delete(&state.projected, request).response;
+                for result in results.iter_mut().filter(|result| result.outcome.is_ok()) {
+                    result.outcome = refusal.clone();
+                }
+                let reply = CommandReply::DeleteTopics(results);
+                records.extend(request_id.map(|request_id| MetadataRecord::CommandDecided {
+                    request_id,
+                    reply: reply.clone(),
+                }));
+                reply
+            });
+            let response = MeteredReply {
+                reply,
+                throttle_time_ms: 0,
+            };
+            Ok(Decision { records, response })
+        });
+        let decided = decided.await?;
+        Ok((decided.response, decided.offset))
     }
 
     async fn execute(
