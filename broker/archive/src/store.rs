@@ -359,10 +359,12 @@ impl Store {
 
     async fn directories(&self, parent: &str) -> Result<Vec<String>> {
         let bucket = self.bucket(parent)?;
-        let request = bucket.request(Operation::List, parent, |objects, path| async move {
-            objects.list_with_delimiter(Some(&path)).await
-        });
-        let found = request.await?.common_prefixes;
+        let request = || {
+            bucket.request(Operation::List, parent, |objects, path| async move {
+                objects.list_with_delimiter(Some(&path)).await
+            })
+        };
+        let found = self.retry(request).await?.common_prefixes;
         Ok(found.into_iter().map(String::from).collect())
     }
 

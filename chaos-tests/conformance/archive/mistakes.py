@@ -123,8 +123,9 @@ def drill_without_chunks(bucket: Bucket) -> None:
 
 def drill_with_a_lost_chunk(bucket: Bucket) -> None:
     _, chunks = chunked(bucket, "lost")
-    found_quorum(bucket.settings["archive.url"], {"archive.url": None})
+    cluster.control("down")
     bucket.call("DELETE", chunks[1])
+    found_quorum(bucket.settings["archive.url"], {"archive.url": None})
     fails(chunks[1], "cluster", "recover", "--rehearsal", "--yes")
 
 

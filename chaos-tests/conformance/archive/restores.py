@@ -1,5 +1,6 @@
 """The documented restores, with default settings. MB is the size of the topic."""
 
+import json
 import os
 import shlex
 import shutil
@@ -98,8 +99,8 @@ def found_quorum(source_url: str, settings: Mapping[str, str | None]) -> None:
     cluster.start(controllers="1")
 
     def has_all_brokers() -> bool:
-        is_ready = cluster.kuorum("cluster", "recover", "--dry-run").returncode == 0
-        return is_ready and len(cluster.query("cluster", "recover", "--dry-run")["brokers"]) == 3
+        plan = cluster.kuorum("cluster", "recover", "--dry-run", "-o", "json").stdout
+        return bool(plan) and len(json.loads(plan)["brokers"]) == 3
 
     wait_until("the plan lists every broker", has_all_brokers)
 

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{ArchiveJob, ArchiveStatus, Page, PageQuery, RestorePoint, VerifyArchive};
-use kuorum_archive::{PointId, PointReason, PointRef};
+use kuorum_archive::{PointId, PointReason, PointRef, Store};
 
 use super::health;
 use crate::Admin;
@@ -58,7 +58,8 @@ pub(crate) async fn list_points(
     State(admin): State<Admin>,
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<RestorePoint>>, ApiError> {
-    let (points, store) = (listed(&admin).await?.into_iter(), admin.archive.store());
+    let store = admin.archive.store();
+    let points = listed(&admin, &store).await?.into_iter();
     let key = |point: &PointRef| match store.owns(&point.key) {
         true => format!("{:020}{}", point.id.sequence(), point.id),
         // A space sorts before every digit.
@@ -93,7 +94,8 @@ pub(crate) async fn verify(
     State(admin): State<Admin>,
     Body(request): Body<VerifyArchive>,
 ) -> Result<Json<ArchiveJob>, ApiError> {
-    let (mut points, store) = (listed(&admin).await?, admin.archive.store());
+    let store = admin.archive.store().with_retries();
+    let mut points = listed(&admin, &store).await?;
     let image = admin.quorum.image();
     points.retain(|point| match request.point.as_deref() {
         Some(wanted) => point.id.to_string() == wanted,
@@ -149,11 +151,11 @@ pub(crate) async fn latest_copy(
     admin.archive.latest_copy().map(Json).ok_or_else(no_job)
 }
 
-async fn listed(admin: &Admin) -> Result<Vec<PointRef>, ApiError> {
+async fn listed(admin: &Admin, store: &Store) -> Result<Vec<PointRef>, ApiError> {
     if admin.quorum.image().archive_sources().is_empty() {
         admin.archive.check_enabled().map_err(unavailable)?;
     }
-    let points = admin.archive.all_points().await;
+    let points = admin.archive.all_points(store).await;
     points.map_err(|error| unavailable(error.to_string()))
 }
 

@@ -129,9 +129,9 @@ impl Archive {
     }
 
     /// Returns the inherited points, and then this cluster's own, each oldest first.
-    pub async fn all_points(&self) -> Result<Vec<PointRef>, ArchiveError> {
-        let (store, mut points) = (self.store(), Vec::new());
-        for prefix in self.prefixes(&store).iter().rev() {
+    pub async fn all_points(&self, store: &Store) -> Result<Vec<PointRef>, ArchiveError> {
+        let mut points = Vec::new();
+        for prefix in self.prefixes(store).iter().rev() {
             let listed = store.points(prefix).await;
             points.extend(match *prefix == self.prefix() {
                 true => listed?,

@@ -86,7 +86,8 @@ pub(super) async fn points(store: &Store) -> Result<Vec<RestorePoint>, Failure> 
 }
 
 pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<ArchiveJob, Failure> {
-    let quorums = listed(store).await?;
+    let store = store.with_retries();
+    let quorums = listed(&store).await?;
     let is_wanted = |point: &&PointRef| wanted.is_none_or(|id| point.id.to_string() == id.trim());
     let found = Vec::from_iter(
         (quorums.iter())
@@ -107,7 +108,6 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
             }
         }));
     };
-    let store = store.with_retries();
     let (point, backup) = store.point_with_backup(listed).await.map_err(failure)?;
     let url = store.url().unwrap_or_default();
     let locations = store.locations(prefix, &backup.image).await;
