@@ -371,6 +371,11 @@ fn moments(lab: &Lab, leader: i32, wall: f64) -> Result<[f64; 3]> {
     let fenced = said(lab, Process::Controller, wall, "broker fenced", |line| {
         line.number("broker") == Some(leader)
     })?;
+    // The log omits a warning that repeats an earlier one, as when a broker is frozen twice.
+    let committed = said(lab, Process::Controller, wall, "broker changed", |line| {
+        line.number("broker") == Some(leader) && line.text("fenced") == Some("Some(true)")
+    })?;
+    let fenced = fenced.or(committed);
     let elected = said(
         lab,
         Process::Controller,
