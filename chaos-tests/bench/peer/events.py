@@ -1,4 +1,4 @@
-"""Fencings and changes of the active controller, from the admin API."""
+"""Fencings, and changes of leaders and of the active controller, from the admin API."""
 
 import contextlib
 import http.client
@@ -28,7 +28,8 @@ class Events:
         return self.seen[known:]
 
     def next_page(self):
-        path = f"/api/v1/events?type=broker_fenced,controller_changed&after={self.after}"
+        types = "broker_fenced,leader_changed,controller_changed"
+        path = f"/api/v1/events?type={types}&after={self.after}"
 
         def page():
             admin = http.client.HTTPConnection("127.0.0.1", self.port, timeout=10)

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Light flushed traffic on busy cores and a slow disk, or with --bursts far too much traffic on
-busy cores. Fails if a broker is fenced, or if a request of a burst is not acknowledged."""
+busy cores. Fails if a broker is fenced, if light traffic moves a leader, or if a request of a burst
+is not acknowledged."""
 
 import contextlib
 import os
@@ -113,14 +114,15 @@ def main(options, scratch):
             stream.stop()
             writes = stream.result()
         print_news(events)
-        fenced = len(events.of("broker_fenced"))
+        fenced, moved = (len(events.of(kind)) for kind in ("broker_fenced", "leader_changed"))
         print(f"{seconds / 60:.1f} of {options.minutes:g} minutes, cores {busy:.0%} busy.\n"
-              f"Brokers fenced: {fenced}. "
+              f"Brokers fenced: {fenced}. Changes of leaders: {moved}. "
               f"Changes of the active controller: {len(events.of('controller_changed'))}.\n"
               f"{writes['records']:,} writes, {writes['failed']} failed: "
               f"p50 {number(writes['p50_ms'])} ms, p99 {number(writes['p99_ms'])} ms, "
               f"longest gap {number(writes['gap_max_ms'])} ms.\n{probe.summary()}", flush=True)
-    return [f"brokers fenced: {fenced}"] if fenced else []
+    problems = {"brokers fenced": fenced, "changes of leaders": moved}
+    return [f"{what}: {times}" for what, times in problems.items() if times]
 
 
 if __name__ == "__main__":
