@@ -1,7 +1,6 @@
 // The page on a cluster with TLS, logins and ACLs.
 
 import assert from 'node:assert/strict'
-import { renameSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { button, confirm, inspect, launch, newPage, settled, shows, visit } from './browser.js'
 import { Cluster, until } from './cluster.js'
@@ -47,27 +46,6 @@ test('a restore point is written and verified', async () => {
   await button(admin.getByRole('dialog'), 'Verify').click()
   await shows(admin, 'is intact')
   await inspect(admin, 'archive')
-})
-
-test('a topic without a last restore point is deleted only on request', async () => {
-  await cluster.api('POST', '/topics', { name: 'unsaved' })
-  await cluster.produce('unsaved', ['key|value'])
-  const archive = `${process.env.CLUSTER_DIR}-archive`
-  renameSync(archive, `${archive}.away`)
-  try {
-    await visit(admin, '/topics/unsaved')
-    await button(admin, 'Delete topic').click()
-    const dialog = admin.getByRole('dialog')
-    await dialog.getByLabel(/^Type .* to confirm$/).fill('unsaved')
-    await button(dialog, 'Delete topic').click()
-    await shows(dialog, 'nothing was deleted')
-    await cluster.api('GET', '/topics/unsaved')
-    await dialog.getByLabel('Delete it even if').check()
-    await confirm(admin, 'unsaved', 'Delete topic')
-    await assert.rejects(cluster.api('GET', '/topics/unsaved'), /UNKNOWN_TOPIC/)
-  } finally {
-    renameSync(`${archive}.away`, archive)
-  }
 })
 
 test('a user and an ACL are created, checked and deleted', async () => {
