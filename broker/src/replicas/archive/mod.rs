@@ -150,7 +150,7 @@ impl Archive {
         problems.values().cloned().collect()
     }
 
-    /// Returns the running refills, and how many percent each has.
+    /// Returns the running refills, each with the percentage downloaded.
     pub fn refills(&self) -> Vec<(TopicId, PartitionIndex, u8)> {
         let refills = self.refills.lock();
         Vec::from_iter(

@@ -135,7 +135,7 @@ impl Archive {
             let listed = store.points(prefix).await;
             points.extend(match *prefix == self.prefix() {
                 true => listed?,
-                // A source that nothing needs may be gone.
+                // The operator may have deleted an earlier cluster's archive.
                 false => unless_lasting(listed)?.unwrap_or_default(),
             });
         }

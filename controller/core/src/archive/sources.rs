@@ -28,7 +28,7 @@ impl Archive {
         }
         let (store, copied) = (self.store(), copied(image, &self.prefix()));
         let unneeded = self.status.lock().unneeded_sources.clone();
-        // Without an archive of its own, a cluster needs no more than its replicas lack.
+        // A cluster without `archive.url` needs its sources only until the replicas are refilled.
         let is_local = self.url().is_none()
             && image.pending_restores().next().is_none()
             && !(image.remote_logs()).any(|(_, _, log)| log.has_remote_records());
@@ -45,7 +45,7 @@ impl Archive {
         sources.into_iter().map(source).collect()
     }
 
-    /// Copies the inherited objects after a restore that is to finish, and reports sources that
+    /// Copies the inherited objects after a restore, except a rehearsal, and reports sources that
     /// cannot be read. Runs until the future is dropped.
     pub(super) async fn watch_sources(&self) {
         let mut check_at = self.clock.now().monotonic;
@@ -114,7 +114,8 @@ impl Archive {
         problems
     }
 
-    /// A restore finds the copies through the newest point, so it needs the sources until then.
+    /// A restore looks up the copies in the newest point, so a source is needed until that point
+    /// records them.
     async fn find_unneeded_sources(&self) -> Result<(), ArchiveError> {
         let (store, prefix) = (self.store(), self.prefix());
         if let Some(newest) = store.points(&prefix).await?.pop() {

@@ -16,7 +16,7 @@ pub struct Status {
     pub is_ready: bool,
     /// The prefixes of other clusters at the same URL.
     pub other_clusters: Vec<String>,
-    /// The inherited prefixes whose copies the newest point knows.
+    /// The inherited prefixes that the newest restore point records as copied.
     pub unneeded_sources: BTreeSet<String>,
     /// How long active controllers have waited since garbage collection's last counted pass.
     pub(super) since_collection_ms: u64,

@@ -51,7 +51,7 @@ pub struct ArchiveReport {
     pub problems: Vec<(TopicId, PartitionIndex, String)>,
     /// How many further problems there are.
     pub omitted: usize,
-    /// The restored partitions that are being refilled, and how many percent each has.
+    /// The restored partitions that are being refilled, each with the percentage downloaded.
     #[serde(default)]
     pub refills: Vec<(TopicId, PartitionIndex, u8)>,
 }
