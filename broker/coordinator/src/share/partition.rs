@@ -20,13 +20,16 @@ mod types;
 mod unordered;
 mod window;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use kuorum_protocol::{LeaderEpoch, Offset};
 
-use self::span::Span;
+use self::span::{DeliveryLimit, Span};
 use self::stored::Writes;
 pub use self::types::{
     AcknowledgeError, Acknowledgement, Acquired, AcquiredRange, Batch, BlockedRecord, DueLetter,
-    FetchLimits, LargestKey, LogPosition, Resolution, Status, Ticket,
+    FetchLimits, Incidents, Isolation, LargestKey, LogPosition, Resolution, Status, Ticket,
 };
 use self::window::Window;
 use super::settings::{Ordering, ShareSettings};
@@ -46,6 +49,9 @@ pub struct SharePartition {
     recheck_from: Option<Offset>,
     /// Where the next attempt to write dead letters starts.
     letters_from: Offset,
+    /// The most records that each member of an ordered group may hold, once its locks have expired.
+    member_limits: BTreeMap<Arc<str>, usize>,
+    incidents: Incidents,
 }
 
 impl SharePartition {
@@ -56,6 +62,7 @@ impl SharePartition {
         if settings.ordering != self.settings.ordering {
             return false;
         }
+        self.window.set_limit(DeliveryLimit::new(&settings));
         self.settings = settings;
         self.discard_letters_if_disabled();
         true
@@ -97,15 +104,16 @@ impl SharePartition {
         }
         let first = std::mem::replace(&mut self.log_start, log_start);
         let (ordered, copies) = (self.is_ordered(), self.settings.dead_letter_copy);
-        let mut lost = 0;
+        let (policy, mut lost) = (self.failure_policy(), 0);
         self.change(first, log_start.plus(-1), |span| {
             if span.is_letter_due() {
                 // The letter is still written, but it can no longer have a copy of the record.
                 lost += if copies { span.count() } else { 0 };
-                return span.after_removal();
+                return span.after_removal(policy);
             }
             lost += span.count();
-            span.after_removal().filter(|_| ordered)
+            span.after_removal(policy)
+                .filter(|span| ordered || span.is_letter_due())
         });
         if log_start > self.window.end() {
             lost += log_start.0 - self.window.end().0;
@@ -117,7 +125,7 @@ impl SharePartition {
 
     /// Reports that the log has nothing to deliver from `first` to `last`.
     pub fn removed(&mut self, first: Offset, last: Offset) {
-        self.change(first, last, Span::after_removal);
+        self.remove(first, last);
         if first <= self.window.end() {
             self.skip_to(last.plus(1), self.latest_epoch);
         }
@@ -126,12 +134,25 @@ impl SharePartition {
     /// Returns how many more records the window may take.
     #[cfg_attr(feature = "mutations", without(ShareWindowUnbounded => i64::from(i32::MAX)))]
     fn room(&self) -> i64 {
+        let window = self.settings.window_records as i64;
         let room = if self.is_ordered() {
-            self.settings.window_records as i64 - self.window.keys().count() as i64
+            window - self.window.keys().count() as i64
         } else {
-            self.settings.max_record_locks as i64 - (self.window.end().0 - self.window.start().0)
+            // Unlike in Kafka, finished and waiting records do not count towards the lock limit.
+            (window - self.window.unfinished()).min(self.free_locks() as i64)
         };
         room.max(0)
+    }
+
+    fn free_locks(&self) -> usize {
+        self.settings
+            .max_record_locks
+            .saturating_sub(self.window.acquired())
+    }
+
+    fn remove(&mut self, first: Offset, last: Offset) {
+        let policy = self.failure_policy();
+        self.change(first, last, |span| span.after_removal(policy));
     }
 
     /// Like [`Window::update`], and includes the result in the next write.
@@ -162,10 +183,9 @@ impl SharePartition {
         }
     }
 
-    /// Whether a record with so many deliveries is sent alone. A record that crashes its worker
-    /// then cannot use up the last delivery of another (KAFKA-19903).
-    fn is_delivered_alone(&self, deliveries: i16) -> bool {
-        let limit = self.settings.delivery_limit;
-        limit > 2 && deliveries >= limit - 1
+    /// Whether `member` holds a record in its last delivery, and must get no other.
+    pub fn holds_last_delivery(&self, member: &str) -> bool {
+        let held = self.window.locked_by(member).next();
+        held.is_some_and(|span| self.window.limit().is_last_delivery(span))
     }
 }

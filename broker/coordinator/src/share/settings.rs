@@ -59,10 +59,18 @@ pub enum Ordering {
 /// What an ordered group does with a record that is rejected or reaches the delivery limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
-    /// The record holds back its key until an operator retries or skips it.
+    /// The record holds back its key until an operator retries or skips it. One that workers
+    /// have released is also retried at the longest backoff.
     Block,
     /// The key continues, after the dead letter if the group has a topic for them.
     Skip,
+}
+
+impl ShareSettings {
+    /// Whether a failed record holds back its key.
+    pub fn blocks(&self) -> bool {
+        self.ordering == Ordering::Key && self.on_failure == OnFailure::Block
+    }
 }
 
 impl Default for ShareSettings {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use kuorum_coordinator::Machine;
-use kuorum_coordinator::share::partition::{Acknowledgement, Resolution};
+use kuorum_coordinator::share::partition::{Acknowledgement, Acquired, Resolution};
 use kuorum_coordinator::share::settings::{OnFailure, Ordering, ShareSettings};
 use kuorum_coordinator::share::shard::Shard;
 use kuorum_coordinator::share::state::{DeliveryState, StoredState};
@@ -139,6 +139,18 @@ impl Checks {
         }
     }
 
+    /// A record's last delivery has a response of its own.
+    pub fn last_delivery(&mut self, acquired: &Acquired, is_last: bool) {
+        let records: i64 = acquired
+            .ranges
+            .iter()
+            .map(|range| range.last.0 - range.first.0 + 1)
+            .sum();
+        if is_last && records > 1 {
+            self.fail("last-delivery-alone", format!("{:?}", acquired.ranges));
+        }
+    }
+
     /// Checks a response as the leader sends it.
     pub fn responded(&mut self, request: &Request, response: &Response, log: &Log) {
         if self.is_outdated(response.state_epoch) {
@@ -195,7 +207,7 @@ impl Checks {
     pub fn memory(&mut self, tracked: usize) {
         let bound = match self.settings.ordering {
             Ordering::Key => 2 * self.settings.window_records,
-            Ordering::None => self.settings.max_record_locks + MAX_BATCH_RECORDS,
+            Ordering::None => self.settings.window_records + MAX_BATCH_RECORDS,
         };
         if tracked > bound {
             self.fail(

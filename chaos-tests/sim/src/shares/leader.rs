@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_coordinator::share::partition::{
-    Acknowledgement, Acquired, FetchLimits, Resolution, SharePartition, Ticket,
+    Acknowledgement, Acquired, FetchLimits, Isolation, Resolution, SharePartition, Ticket,
 };
 use kuorum_coordinator::share::state::{Initialize, StateRequest, StateResponse};
 use kuorum_protocol::{ErrorCode, LeaderEpoch, Offset};
@@ -220,6 +220,8 @@ impl Loaded {
             Kind::Open | Kind::Fetch => {
                 let acquired = self.fetch(&member, log, env);
                 ticket = ticket.max(acquired.ticket);
+                env.checks
+                    .last_delivery(&acquired, self.partition.holds_last_delivery(&member));
                 for offset in acquired
                     .ranges
                     .iter()
@@ -257,19 +259,23 @@ impl Loaded {
             last: first.plus(types.len() as i64 - 1),
             types,
         }));
-        if !batches.is_empty()
-            && let Ok(ticket) =
-                self.partition
-                    .acknowledge(&request.member, &batches, env.queue.now())
-        {
-            for (delivery, kind) in &request.acknowledgements {
+        if batches.is_empty() {
+            return Ticket::default();
+        }
+        let result = self
+            .partition
+            .acknowledge(&request.member, &batches, env.queue.now());
+        for (delivery, kind) in &request.acknowledgements {
+            // A late accept in an ordered group takes effect even if the request is refused.
+            if result.is_ok() || (*kind == Acknowledgement::ACCEPT && self.partition.is_ordered()) {
                 env.checks
                     .note(self.state_epoch, delivery.record, Fact::Acknowledged(*kind));
             }
-            return ticket;
         }
-        request.acknowledgements.clear();
-        Ticket::default()
+        result.unwrap_or_else(|_| {
+            request.acknowledgements.clear();
+            Ticket::default()
+        })
     }
 
     fn fetch(&mut self, member: &str, log: &Log, env: &mut Env) -> Acquired {
@@ -279,10 +285,16 @@ impl Loaded {
             batch_size: 1 + env.random.below(12),
             record_limit: env.one_in(2),
         };
+        let isolation = match env.random.below(4) {
+            0 => Isolation::None,
+            1 => Isolation::Response,
+            _ => Isolation::Poll,
+        };
         partition.tick(now);
         while let Some(from) = partition
             .next_read()
             .filter(|from| *from < log.high_watermark)
+            .filter(|_| partition.is_ordered() || partition.may_acquire(member, isolation))
         {
             let batches = log.read(from, 1 + env.random.below(4));
             if batches.is_empty() {
@@ -302,7 +314,7 @@ impl Loaded {
         if !partition.is_ordered() {
             return Acquired::default();
         }
-        let mut heads = partition.heads(member, limits.max_records, self.sessions.len());
+        let mut heads = partition.heads(member, limits.max_records, self.sessions.len(), isolation);
         for gone in heads.extract_if(.., |offset| {
             log.record(*offset).is_none() && !log.is_hidden(*offset)
         }) {

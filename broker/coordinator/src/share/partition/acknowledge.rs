@@ -1,9 +1,11 @@
 //! How locks end: by acknowledgement, by expiry, or with their session.
 
+use std::sync::Arc;
+
 use kuorum_protocol::{Monotonic, Now, Offset};
 
 use super::SharePartition;
-use super::span::{Lock, Span, State};
+use super::span::{Ending, Lock, Span, State};
 use super::types::{AcknowledgeError, Acknowledgement, Ticket};
 use super::window::ranges_of;
 use crate::share::state::Cause;
@@ -12,7 +14,8 @@ impl SharePartition {
     /// Applies one request's acknowledgements for this partition.
     ///
     /// # Errors
-    /// If any of them is invalid. None takes effect then.
+    /// If any of them is invalid. Only accepts that come after the lock has expired take effect
+    /// then: a slow worker would otherwise repeat a whole poll because another has one of its records.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -23,29 +26,44 @@ impl SharePartition {
         if !Acknowledgement::are_well_formed(batches) {
             return Err(AcknowledgeError::Malformed);
         }
-        for batch in batches {
+        let checked = batches.iter().try_for_each(|batch| {
             if batch.last >= self.window.end() && !self.window.is_empty() {
                 return Err(AcknowledgeError::NotDelivered(batch.last));
             }
-            for run in runs(batch) {
-                self.check_held(member, run)?;
+            runs(batch).try_for_each(|run| self.check_held(member, run))
+        });
+        if let Err(error) = checked {
+            for run in batches
+                .iter()
+                .flat_map(runs)
+                .filter(|run| run.kind == Acknowledgement::ACCEPT)
+            {
+                let spans = self.window.overlapping(run.first, run.last);
+                for (first, last) in ranges_of(spans.filter(|span| span.awaits_late_accept(member)))
+                {
+                    self.change(first.max(run.first), last.min(run.last), |_| None);
+                }
             }
+            return Err(error);
         }
-        for batch in batches {
-            for run in runs(batch) {
-                self.apply(member, run, now);
-            }
+        self.raise_member_limit(member, now);
+        for run in batches.iter().flat_map(runs) {
+            self.apply(member, run, now);
         }
         Ok(self.confirmation_ticket())
     }
 
-    /// Makes the records of a session that its client has closed available at once. They may only
-    /// have been prefetched, so the delivery does not count towards the limit (KAFKA-17541).
+    /// Makes the records of a session that its client has closed available at once. The delivery
+    /// counts, because a worker that crashes usually closes its consumer.
     pub fn session_closed(&mut self, member: &str, now: Now) -> Ticket {
         self.tick(now);
-        for (first, last) in self.held_ranges(member) {
-            self.change(first, last, Span::release_uncounted);
-        }
+        self.member_limits.remove(member);
+        self.lose(
+            &self.held_ranges(member),
+            Ending::Closed,
+            None,
+            now.monotonic,
+        );
         self.writes.ticket()
     }
 
@@ -53,17 +71,18 @@ impl SharePartition {
     /// An ordered group keeps them locked, because the member may still be processing them.
     pub fn connection_lost(&mut self, member: &str, now: Now) {
         self.tick(now);
-        for (first, last) in self.held_ranges(member) {
-            if self.is_ordered() {
-                self.window.update(first, last, |mut span| {
-                    if let State::Acquired(lock) = &mut span.state {
-                        lock.connected = false;
-                    }
-                    Some(span)
-                });
-            } else {
-                self.release(first, last, now.monotonic);
-            }
+        self.member_limits.remove(member);
+        let held = self.held_ranges(member);
+        if !self.is_ordered() {
+            return self.lose(&held, Ending::Lost, None, now.monotonic);
+        }
+        for (first, last) in held {
+            self.window.update(first, last, |mut span| {
+                if let State::Acquired(lock) = &mut span.state {
+                    lock.connected = false;
+                }
+                Some(span)
+            });
         }
     }
 
@@ -78,12 +97,65 @@ impl SharePartition {
             && at <= now.monotonic
         {
             let (first, last) = (span.first, span.last);
-            if span.lock().is_some() {
-                self.release(first, last, at);
-            } else {
-                self.window
-                    .update(first, last, |span| Some(span.with(State::Available)));
+            match span.lock().cloned() {
+                Some(lock) if lock.inherited => self.change(first, last, Span::release_uncounted),
+                Some(lock) => self.expire(&lock, at),
+                None => self
+                    .window
+                    .update(first, last, |span| Some(span.with(State::Available))),
             }
+        }
+    }
+
+    /// Ends the delivery of all records that were acquired together under `lock`.
+    fn expire(&mut self, lock: &Lock, at: Monotonic) {
+        let spans = self.window.locked_by(&lock.member);
+        let ranges = ranges_of(spans.filter(|span| span.lock() == Some(lock)));
+        let mut late_holder = None;
+        if lock.connected {
+            self.incidents.expired_locks += count(&ranges) as u64;
+            if self.is_ordered() {
+                let held = self.window.locked_by(&lock.member).count();
+                let limit = self
+                    .member_limits
+                    .entry(Arc::clone(&lock.member))
+                    .or_insert(usize::MAX);
+                *limit = (*limit).min(held / 4).max(1);
+                late_holder = Some(&lock.member);
+            }
+        }
+        self.lose(&ranges, Ending::Lost, late_holder, at);
+    }
+
+    /// Ends deliveries that were not acknowledged. Any of the records may be the cause, so they
+    /// return in polls of half the size.
+    fn lose(
+        &mut self,
+        ranges: &[(Offset, Offset)],
+        ending: Ending,
+        late_holder: Option<&Arc<str>>,
+        at: Monotonic,
+    ) {
+        let policy = self.failure_policy();
+        let half = u32::try_from(count(ranges) / 2).unwrap_or(u32::MAX).max(1);
+        for &(first, last) in ranges {
+            self.change_failed(first, last, |mut span| {
+                span.max_poll = Some(half);
+                span.late_holder = late_holder.cloned();
+                span.release(ending, policy, at)
+            });
+        }
+    }
+
+    /// Doubles the limit of a member that has used less than a third of its lock's duration.
+    fn raise_member_limit(&mut self, member: &str, now: Now) {
+        let Some(limit) = self.member_limits.get_mut(member) else {
+            return;
+        };
+        let early = now.monotonic + self.settings.lock_duration * 2 / 3;
+        let lock = self.window.locked_by(member).find_map(Span::lock);
+        if lock.is_some_and(|lock| lock.until > early) {
+            *limit = limit.saturating_mul(2);
         }
     }
 
@@ -92,6 +164,7 @@ impl SharePartition {
             member: member.into(),
             until: now.monotonic + self.settings.lock_duration,
             connected: true,
+            inherited: false,
         }
     }
 
@@ -109,7 +182,9 @@ impl SharePartition {
             if span.first > next {
                 break;
             }
-            if !span.is_held_by(member) {
+            let is_late_accept =
+                run.kind == Acknowledgement::ACCEPT && span.awaits_late_accept(member);
+            if !span.is_held_by(member) && !is_late_accept {
                 return Err(AcknowledgeError::NotHeld(span.first.max(run.first)));
             }
             if renews && !self.settings.renew_enabled {
@@ -131,7 +206,7 @@ impl SharePartition {
             Acknowledgement::GAP if !self.is_ordered() => self.change(first, last, |_| None),
             Acknowledgement::REJECT => {
                 let policy = self.failure_policy();
-                self.change(first, last, |span| span.fail(Cause::Rejected, policy));
+                self.change_failed(first, last, |span| span.fail(Cause::Rejected, policy));
             }
             Acknowledgement::RENEW => {
                 let lock = self.new_lock(member, now);
@@ -143,13 +218,13 @@ impl SharePartition {
                     self.window.update(first, last, renew);
                 }
             }
-            _ => self.release(first, last, now.monotonic),
+            _ => {
+                let policy = self.failure_policy();
+                self.change_failed(first, last, |span| {
+                    span.release(Ending::Released, policy, now.monotonic)
+                });
+            }
         }
-    }
-
-    fn release(&mut self, first: Offset, last: Offset, at: Monotonic) {
-        let policy = self.failure_policy();
-        self.change(first, last, |span| span.release(policy, at));
     }
 
     fn held_ranges(&self, member: &str) -> Vec<(Offset, Offset)> {
@@ -164,6 +239,13 @@ impl SharePartition {
     fn confirmation_ticket(&self) -> Ticket {
         self.writes.ticket()
     }
+}
+
+fn count(ranges: &[(Offset, Offset)]) -> i64 {
+    ranges
+        .iter()
+        .map(|(first, last)| last.0 - first.0 + 1)
+        .sum()
 }
 
 /// Consecutive offsets with the same acknowledgement type.

@@ -57,23 +57,76 @@ impl SharePartition {
     pub fn resolve(&mut self, resolution: Resolution, offset: Option<Offset>) -> (u64, Ticket) {
         let from = offset.unwrap_or(Offset::ZERO);
         let to = offset.unwrap_or(self.window.end());
-        let blocked = ranges_of(
-            self.window
-                .blocked_from(from)
-                .take_while(|span| span.first <= to),
-        );
-        let policy = self.failure_policy();
+        (
+            self.resolve_range(resolution, from, to),
+            self.writes.ticket(),
+        )
+    }
+
+    fn resolve_range(&mut self, resolution: Resolution, from: Offset, to: Offset) -> u64 {
+        let (policy, limit) = (self.failure_policy(), self.window.limit());
         let mut resolved = 0;
-        for (first, last) in blocked {
+        for (first, last) in self.blocked_ranges(from, to) {
             self.change(first.max(from), last.min(to), |span| {
                 resolved += span.count() as u64;
-                match (resolution, span.state.clone()) {
-                    (Resolution::Skip, State::Blocked(cause)) => span.skip(cause, policy),
+                match (resolution, limit.blocking_cause(&span)) {
+                    (Resolution::Skip, Some(cause)) => span.skip(cause, policy),
                     _ => Some(Span::new(span.first, span.last)),
                 }
             });
         }
-        (resolved, self.writes.ticket())
+        resolved
+    }
+
+    /// Returns the lowest failed record that retention must keep until its letter is written.
+    /// While `letters_fail`, retention does not wait for those that are already due.
+    pub fn retention_hold(&self, letters_fail: bool) -> Option<Offset> {
+        self.settings.dead_letter_topic.as_ref()?;
+        let blocked = self
+            .window
+            .blocked_from(Offset::ZERO)
+            .find(|span| !span.removed);
+        let mut due = self.window.letters_due().take_while(|_| !letters_fail);
+        let due = due.find(|span| !span.removed);
+        blocked.into_iter().chain(due).map(|span| span.first).min()
+    }
+
+    /// Makes the letters of the blocked records below `end` due, because retention is waiting to
+    /// remove them. Returns how many there were.
+    pub fn expire_blocked(&mut self, end: Offset) -> u64 {
+        if self.settings.dead_letter_topic.is_none() {
+            return 0;
+        }
+        self.resolve_range(Resolution::Skip, Offset::ZERO, end.plus(-1))
+    }
+
+    /// A record that is being retried keeps its lock, because its key must not continue meanwhile.
+    fn blocked_ranges(&self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
+        let blocked = self
+            .window
+            .blocked_from(from)
+            .take_while(|span| span.first <= to);
+        ranges_of(blocked.filter(|span| span.lock().is_none()))
+    }
+
+    /// Like [`Self::change`], and counts the records that `rule` gives up without a letter.
+    pub(super) fn change_failed(
+        &mut self,
+        first: Offset,
+        last: Offset,
+        mut rule: impl FnMut(Span) -> Option<Span>,
+    ) {
+        let mut incidents = self.incidents;
+        self.change(first, last, |span| {
+            let (first, count, removed) = (span.first, span.count() as u64, span.removed);
+            let next = rule(span);
+            if next.is_none() && !removed {
+                incidents.discarded += count;
+                incidents.first_discarded.get_or_insert(first);
+            }
+            next
+        });
+        self.incidents = incidents;
     }
 
     /// A group without a dead-letter topic discards failed records, also those that failed before
@@ -81,7 +134,7 @@ impl SharePartition {
     pub(super) fn discard_letters_if_disabled(&mut self) {
         if self.settings.dead_letter_topic.is_none() {
             for (first, last) in ranges_of(self.window.letters_due()) {
-                self.change(first, last, |_| None);
+                self.change_failed(first, last, |_| None);
             }
         }
     }

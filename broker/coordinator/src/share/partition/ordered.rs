@@ -7,7 +7,7 @@ use kuorum_protocol::{Now, Offset};
 
 use super::SharePartition;
 use super::span::Span;
-use super::types::{Acquired, Batch, Ticket};
+use super::types::{Acquired, Batch, Isolation, Ticket};
 
 impl SharePartition {
     /// Learns the keys in `batches` until the window is full. They must be the log's consecutive
@@ -34,27 +34,52 @@ impl SharePartition {
     }
 
     /// Returns the ascending offsets to offer `member`, one of `members` that fetch this partition.
-    pub fn heads(&self, member: &str, max_records: usize, members: usize) -> Vec<Offset> {
-        let reserved = self
-            .window
-            .locked_by(member)
-            .filter(|span| span.is_reserved_for(member));
+    pub fn heads(
+        &self,
+        member: &str,
+        max_records: usize,
+        members: usize,
+        isolation: Isolation,
+    ) -> Vec<Offset> {
+        let locked = self.window.locked_by(member);
+        let reserved = locked.filter(|span| span.is_reserved_for(member));
         let mut heads: Vec<Offset> = reserved.map(|span| span.first).take(max_records).collect();
-        let wanted = self
-            .allowance(member, members)
-            .min(max_records - heads.len());
-        for &offset in self.window.available_heads().iter().take(wanted) {
-            let span = self.window.get(offset);
-            let alone = span.is_some_and(|span| self.is_delivered_alone(span.attempts));
-            if !alone || heads.is_empty() {
-                heads.push(offset);
+        if self.holds_last_delivery(member) {
+            return heads;
+        }
+        if let Some(last) = self
+            .next_last_delivery(isolation)
+            .filter(|_| max_records > 0)
+        {
+            // A member that holds records gets no others, or one that fetches ahead would never be free.
+            if self.window.locked_by(member).next().is_none() && self.free_locks() > 0 {
+                heads.push(last);
             }
-            if alone {
+            return heads;
+        }
+        let mut wanted = max_records.min(heads.len() + self.allowance(member, members));
+        for &offset in &self.window.available_heads().ordinary {
+            let max_poll = self.window.get(offset).and_then(|span| span.max_poll);
+            wanted = wanted.min(max_poll.map_or(usize::MAX, |max| max as usize));
+            if heads.len() >= wanted {
                 break;
             }
+            heads.push(offset);
         }
         heads.sort_unstable();
         heads
+    }
+
+    /// Returns the head that is due for a poll of its own. Records beyond the limit come after all
+    /// others, so that they do not slow down the keys that work.
+    fn next_last_delivery(&self, isolation: Isolation) -> Option<Offset> {
+        let heads = self.window.available_heads();
+        let retrying = heads.retrying.first().filter(|_| heads.ordinary.is_empty());
+        let offset = *heads.last.first().or(retrying)?;
+        self.window
+            .get(offset)?
+            .is_isolated_by(isolation)
+            .then_some(offset)
     }
 
     /// Locks those of `offsets`, a result of [`Self::heads`], that `member` may still have.
@@ -63,8 +88,7 @@ impl SharePartition {
         let lock = self.new_lock(member, now);
         let mut ranges = Vec::new();
         for &offset in offsets {
-            let available =
-                self.free_locks() > 0 && self.window.available_heads().contains(&offset);
+            let available = self.free_locks() > 0 && self.window.available_heads().contains(offset);
             if available
                 || self
                     .window
@@ -140,7 +164,7 @@ impl SharePartition {
 
     /// Passes offsets without a record, in or before `batch`.
     fn scan_gap(&mut self, first: Offset, end: Offset, batch: &Batch<'_>) {
-        self.change(first, end.plus(-1), Span::after_removal);
+        self.remove(first, end.plus(-1));
         self.skip_to(end, batch.leader_epoch);
         self.window.mark_scanned(end);
     }
@@ -149,18 +173,16 @@ impl SharePartition {
     /// client that fetches ahead would leave other members idle.
     fn allowance(&self, member: &str, members: usize) -> usize {
         let members = members.max(1);
-        let heads = self.window.available_heads().len() + self.window.acquired();
+        let heads = self.window.available_heads().ordinary.len() + self.window.acquired();
         let locks_each = (self.settings.max_record_locks / members).max(1);
         let share = heads.div_ceil(members).min(locks_each);
+        let share = self
+            .member_limits
+            .get(member)
+            .map_or(share, |limit| share.min(*limit));
         share
             .saturating_sub(self.window.locked_by(member).count())
             .min(self.free_locks())
-    }
-
-    fn free_locks(&self) -> usize {
-        self.settings
-            .max_record_locks
-            .saturating_sub(self.window.acquired())
     }
 
     #[cfg_attr(feature = "mutations", without(ShareDeliversBeforeWrite => Ticket(0)))]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use kuorum_protocol::{Monotonic, Offset};
 
-use super::types::{AcquiredRange, Ticket};
-use crate::share::settings::{OnFailure, Ordering, ShareSettings};
+use super::types::{AcquiredRange, Isolation, Ticket};
+use crate::share::settings::ShareSettings;
 use crate::share::state::Cause;
 
 /// Consecutive unfinished offsets in the same state. Both ends are included.
@@ -25,6 +25,20 @@ pub(super) struct Span {
     pub origin: (Offset, Offset),
     /// The log no longer has the records. They remain for their lock or their dead letter.
     pub removed: bool,
+    /// Set once a delivery was lost: the most records in a poll that has one of these.
+    pub max_poll: Option<u32>,
+    /// The member whose lock expired, until the records are delivered again. It may still accept them.
+    pub late_holder: Option<Arc<str>>,
+}
+
+/// How a delivery ended without an accept or a reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The worker released the records, so they did not crash it.
+    Released,
+    Closed,
+    /// The lock expired, or the connection was lost.
+    Lost,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,26 +57,62 @@ pub(super) struct Lock {
     pub until: Monotonic,
     /// False once the holder's session is lost. It must then fetch the record again.
     pub connected: bool,
+    /// The lock was granted before this instance was loaded, so a broker ended the delivery.
+    pub inherited: bool,
 }
 
 /// The settings that decide what follows a failed delivery.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FailurePolicy {
-    delivery_limit: i16,
+    limit: DeliveryLimit,
     backoff: Duration,
     backoff_max: Duration,
-    blocks: bool,
     writes_letters: bool,
     next_write: Ticket,
+}
+
+/// How often a record is delivered, and whether it then holds back its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct DeliveryLimit {
+    attempts: i16,
+    blocks: bool,
+}
+
+impl DeliveryLimit {
+    pub fn new(settings: &ShareSettings) -> Self {
+        Self {
+            attempts: settings.delivery_limit,
+            blocks: settings.blocks(),
+        }
+    }
+
+    /// Whether the current or next delivery can make the records fail. Such a delivery has a poll
+    /// of its own, so that a record that crashes its worker cannot fail another (KAFKA-19903).
+    pub fn is_last_delivery(self, span: &Span) -> bool {
+        span.ended_attempts() >= self.attempts - 1
+    }
+
+    /// Whether the records have reached the limit by being released, and are still retried.
+    pub fn is_retrying(self, span: &Span) -> bool {
+        let is_parked = matches!(span.state, State::Blocked(_) | State::LetterDue(..));
+        self.blocks && !is_parked && span.ended_attempts() >= self.attempts
+    }
+
+    /// Returns why the records hold back their key, if they have failed.
+    pub fn blocking_cause(self, span: &Span) -> Option<Cause> {
+        match span.state {
+            State::Blocked(cause) => Some(cause),
+            _ => self.is_retrying(span).then_some(Cause::DeliveryLimit),
+        }
+    }
 }
 
 impl FailurePolicy {
     pub fn new(settings: &ShareSettings, next_write: Ticket) -> Self {
         Self {
-            delivery_limit: settings.delivery_limit,
+            limit: DeliveryLimit::new(settings),
             backoff: settings.retry_backoff,
             backoff_max: settings.retry_backoff_max,
-            blocks: settings.ordering == Ordering::Key && settings.on_failure == OnFailure::Block,
             writes_letters: settings.dead_letter_topic.is_some(),
             next_write,
         }
@@ -85,6 +135,8 @@ impl Span {
             deliveries: 0,
             origin: (first, last),
             removed: false,
+            max_poll: None,
+            late_holder: None,
         }
     }
 
@@ -99,6 +151,10 @@ impl Span {
         }
     }
 
+    fn ended_attempts(&self) -> i16 {
+        self.attempts - i16::from(self.lock().is_some())
+    }
+
     pub fn is_letter_due(&self) -> bool {
         matches!(self.state, State::LetterDue(..))
     }
@@ -107,6 +163,17 @@ impl Span {
     pub fn is_held_by(&self, member: &str) -> bool {
         self.lock()
             .is_some_and(|lock| lock.connected && &*lock.member == member)
+    }
+
+    /// Whether a fetch may deliver the records for the last time.
+    pub fn is_isolated_by(&self, isolation: Isolation) -> bool {
+        isolation == Isolation::Poll
+            || (isolation == Isolation::Response && self.max_poll.is_none())
+    }
+
+    /// Whether `member` may accept the records although its lock has expired.
+    pub fn awaits_late_accept(&self, member: &str) -> bool {
+        self.late_holder.as_deref() == Some(member) && !self.is_letter_due()
     }
 
     /// Whether `member`, and nobody else, may fetch the records again.
@@ -123,6 +190,7 @@ impl Span {
             self.attempts = self.attempts.saturating_add(1);
         }
         self.deliveries = self.deliveries.saturating_add(1);
+        self.late_holder = None;
         match ranges.last_mut() {
             Some(range)
                 if range.last.plus(1) == self.first && range.delivery_count == self.deliveries =>
@@ -139,11 +207,17 @@ impl Span {
     }
 
     /// Ends a delivery that counts as an attempt.
-    pub fn release(self, policy: FailurePolicy, at: Monotonic) -> Option<Self> {
-        if self.attempts >= policy.delivery_limit {
-            return self.fail(Cause::DeliveryLimit, policy);
-        }
-        let backoff = policy.backoff_after(self.attempts);
+    pub fn release(self, ending: Ending, policy: FailurePolicy, at: Monotonic) -> Option<Self> {
+        let is_at_limit = self.attempts >= policy.limit.attempts;
+        let backoff = match ending {
+            // Workers release everything during an outage, which must heal without an operator.
+            Ending::Released if is_at_limit && policy.limit.blocks && !self.removed => {
+                policy.backoff_max
+            }
+            _ if is_at_limit => return self.fail(Cause::DeliveryLimit, policy),
+            Ending::Closed => Duration::ZERO,
+            Ending::Released | Ending::Lost => policy.backoff_after(self.attempts),
+        };
         let state = if backoff.is_zero() {
             State::Available
         } else {
@@ -159,7 +233,7 @@ impl Span {
     }
 
     pub fn fail(self, cause: Cause, policy: FailurePolicy) -> Option<Self> {
-        if policy.blocks && !self.removed {
+        if policy.limit.blocks && !self.removed {
             Some(self.with(State::Blocked(cause)))
         } else {
             self.skip(cause, policy)
@@ -172,10 +246,17 @@ impl Span {
             .then(|| self.with(State::LetterDue(cause, policy.next_write)))
     }
 
-    /// A worker may still be processing a removed record, and a due letter is still owed.
+    /// A worker may still be processing a removed record, and a failed one is owed its letter.
     #[cfg_attr(feature = "mutations", without(ShareRemovalFreesKey if self.lock().is_some() => None))]
-    pub fn after_removal(mut self) -> Option<Self> {
+    pub fn after_removal(mut self, policy: FailurePolicy) -> Option<Self> {
         self.removed = true;
+        if let Some(cause) = policy
+            .limit
+            .blocking_cause(&self)
+            .filter(|_| self.lock().is_none())
+        {
+            return self.skip(cause, policy);
+        }
         (self.lock().is_some() || self.is_letter_due()).then_some(self)
     }
 

@@ -4,7 +4,7 @@ use kuorum_protocol::Offset;
 
 use super::SharePartition;
 use super::span::{Span, State};
-use super::types::{BlockedRecord, Status};
+use super::types::{BlockedRecord, Incidents, Status};
 
 const MAX_LISTED_RECORDS: usize = 100;
 /// The size of a record's entries in the key indexes and the set of heads.
@@ -26,23 +26,24 @@ impl SharePartition {
             let count = span.count() as u64;
             status.finished -= count;
             match span.state {
-                State::Available => {}
+                State::Available | State::Blocked(_) => {}
                 State::BackingOff(_) => status.backing_off += count,
                 State::Acquired(_) => status.acquired += count,
                 State::LetterDue(..) => status.letters_due += count,
-                State::Blocked(cause) => {
-                    status.blocked += count;
-                    let room = MAX_LISTED_RECORDS - status.blocked_records.len();
-                    let listed = (span.first.0..=span.last.0).map(Offset).take(room);
-                    status
-                        .blocked_records
-                        .extend(listed.map(|offset| BlockedRecord {
-                            offset,
-                            delivery_count: span.deliveries,
-                            cause,
-                            waiting: keys.successors(offset).count() as u64,
-                        }));
-                }
+            }
+            if let Some(cause) = self.window.limit().blocking_cause(span) {
+                status.blocked += count;
+                let room = MAX_LISTED_RECORDS - status.blocked_records.len();
+                let listed = (span.first.0..=span.last.0).map(Offset).take(room);
+                status
+                    .blocked_records
+                    .extend(listed.map(|offset| BlockedRecord {
+                        offset,
+                        delivery_count: span.deliveries,
+                        cause,
+                        retrying: self.window.limit().is_retrying(span),
+                        waiting: keys.successors(offset).count() as u64,
+                    }));
             }
         }
         // Any backlog fills the window. That matters only once it leaves members without work.
@@ -50,6 +51,11 @@ impl SharePartition {
             status.window_full = keys.largest();
         }
         status
+    }
+
+    /// Returns what has happened since the last call.
+    pub fn take_incidents(&mut self) -> Incidents {
+        std::mem::take(&mut self.incidents)
     }
 
     /// Whether the instance can be dropped without losing a lock, a timer, a change or a failure

@@ -2,12 +2,14 @@
 //!
 //! Invariant: at most one write is in flight, and each has all changes since the one before.
 
+use std::collections::BTreeMap;
+
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
 use super::SharePartition;
-use super::span::{Lock, Span, State};
+use super::span::{DeliveryLimit, Lock, Span, State};
 use super::truncation::{epochs_to_store, valid_end};
-use super::types::{LogPosition, Ticket};
+use super::types::{Incidents, LogPosition, Ticket};
 use super::window::Window;
 use crate::share::settings::ShareSettings;
 use crate::share::state::{
@@ -102,7 +104,12 @@ impl SharePartition {
             },
             recheck_from: None,
             letters_from: Offset::ZERO,
+            member_limits: BTreeMap::new(),
+            incidents: Incidents::default(),
         };
+        partition
+            .window
+            .set_limit(DeliveryLimit::new(&partition.settings));
         partition.window.extend_to(start);
         for range in &stored.ranges {
             let first = range.first.max(partition.window.end());
@@ -194,6 +201,7 @@ impl SharePartition {
             // Brokers share no clock, so the lock starts again.
             (DeliveryState::Acquired, Some(holder)) => State::Acquired(Lock {
                 connected: false,
+                inherited: true,
                 ..self.new_lock(&holder.member, now)
             }),
             (DeliveryState::Acquired, None) => {

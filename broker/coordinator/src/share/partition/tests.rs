@@ -4,6 +4,7 @@
 //! compacted record, and `#` is a marker or an aborted record. A fetch's result is written as
 //! ranges, with the delivery count after an `x` unless it is 1.
 
+mod failing_workers;
 mod ordered;
 mod unordered;
 
@@ -29,6 +30,7 @@ struct Queue {
     now: Now,
     limits: FetchLimits,
     members: usize,
+    isolation: Isolation,
     reads: usize,
 }
 
@@ -70,6 +72,7 @@ impl Queue {
                 record_limit: true,
             },
             members: 1,
+            isolation: Isolation::Poll,
             reads: 0,
         }
     }
@@ -143,7 +146,7 @@ impl Queue {
                 .collect();
             if self.partition.is_ordered() {
                 self.partition.scan(from, &batches);
-            } else {
+            } else if self.partition.may_acquire(member, self.isolation) {
                 let limits = FetchLimits {
                     max_records,
                     ..self.limits
@@ -154,7 +157,9 @@ impl Queue {
             }
         }
         if self.partition.is_ordered() {
-            let heads = self.partition.heads(member, max_records, self.members);
+            let heads = self
+                .partition
+                .heads(member, max_records, self.members, self.isolation);
             acquired = self.partition.acquire_heads(member, &heads, self.now);
         }
         acquired
@@ -263,45 +268,6 @@ fn the_first_fetch_waits_until_the_start_offset_is_stored() {
     }
 }
 
-// KAFKA-17541
-#[test]
-fn closing_without_acknowledging_uses_up_no_delivery() {
-    for mut queue in both("a", |settings| settings.delivery_limit = 2) {
-        for delivery in ["0", "0x2", "0x3"] {
-            assert_eq!(queue.fetch("m", 9), delivery);
-            queue.close("m");
-        }
-        for delivery in ["0x4", "0x5"] {
-            assert_eq!(queue.fetch("m", 9), delivery);
-            queue.ack("m", 0, 0, RELEASE);
-        }
-        assert_eq!(queue.fetch("m", 9), "");
-    }
-}
-
-// KAFKA-19903
-#[test]
-fn a_record_that_crashes_its_worker_does_not_exhaust_its_neighbours() {
-    for poison in 0..8_i64 {
-        for mut queue in both("abcdefgh", with_letters) {
-            for _ in 0..20 {
-                let ranges = queue.acquire("m", 9).ranges;
-                if !ranges
-                    .iter()
-                    .any(|range| (range.first.0..=range.last.0).contains(&poison))
-                {
-                    for range in ranges {
-                        queue.ack("m", range.first.0, range.last.0, ACCEPT);
-                    }
-                }
-                queue.wait(LOCK_MS);
-            }
-            assert_eq!(queue.write_letters(&[poison]), [poison]);
-            assert_eq!(queue.stored.start_offset, Offset(8));
-        }
-    }
-}
-
 // KAFKA-16729
 #[test]
 fn interleaved_aborted_records_markers_and_gaps_are_skipped() {
@@ -309,7 +275,7 @@ fn interleaved_aborted_records_markers_and_gaps_are_skipped() {
         assert_eq!(queue.fetch("m", 9), "2-3 7");
         queue.close("m");
         queue.fail_over();
-        assert_eq!(queue.fetch("m", 9), "2-3 7");
+        assert_eq!(queue.fetch("m", 9), "2-3x2 7x2");
         queue.ack("m", 2, 3, ACCEPT);
         queue.ack("m", 7, 7, ACCEPT);
         assert_eq!(queue.stored.start_offset, Offset(11));
@@ -487,7 +453,7 @@ fn the_backoff_doubles_up_to_its_maximum() {
 
 #[test]
 fn records_that_replace_truncated_ones_are_delivered() {
-    for (first_accepted, expected) in [(0, "2-3"), (1, "0 2-3")] {
+    for (first_accepted, expected) in [(0, "2-3"), (1, "0x2 2-3")] {
         for mut queue in both("abcd", defaults) {
             assert_eq!(queue.fetch("m", 9), "0-3");
             queue.ack("m", first_accepted, 3, ACCEPT);

@@ -41,6 +41,28 @@ pub struct FetchLimits {
     pub record_limit: bool,
 }
 
+/// How sure a fetch is to give a record a poll of its own, which a last delivery needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// The response has records of another partition.
+    None,
+    /// The response is empty, but the member has just started. If it crashes in a loop, other
+    /// brokers are sending it the cause now, and its client may merge their responses.
+    Response,
+    /// The response is empty, and the member has been running for a while.
+    Poll,
+}
+
+/// What happened since it was last collected, for metrics and health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Incidents {
+    /// The records whose lock expired while their member was connected.
+    pub expired_locks: u64,
+    /// The records that failed in a group without a dead-letter topic.
+    pub discarded: u64,
+    pub first_discarded: Option<Offset>,
+}
+
 /// A point in the sequence of state writes. A response waits until its ticket is committed.
 #[must_use]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +103,7 @@ impl Acknowledgement<'_> {
     pub const RENEW: i8 = 4;
 }
 
-/// Why none of a request's acknowledgements for a partition took effect.
+/// Why a request's acknowledgements for a partition were refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcknowledgeError {
     #[error("acknowledgements must ascend, with one valid type for each batch or each offset")]
@@ -144,6 +166,8 @@ pub struct BlockedRecord {
     pub offset: Offset,
     pub delivery_count: i16,
     pub cause: Cause,
+    /// Whether it is still delivered at the longest backoff.
+    pub retrying: bool,
     /// The later records of its key within the window.
     pub waiting: u64,
 }

@@ -4,10 +4,10 @@ use kuorum_protocol::{Now, Offset};
 
 use super::SharePartition;
 use super::span::{Lock, Span};
-use super::types::{Acquired, AcquiredRange, Batch, FetchLimits};
+use super::types::{Acquired, AcquiredRange, Batch, FetchLimits, Isolation};
 
-/// A fetch may exceed the lock limit to complete a batch, but the window stays within this many
-/// offsets. Each can become a stored range, and all must fit one state record.
+/// A fetch may exceed the lock limit to complete a batch, but the window has at most this many
+/// unfinished offsets. Each can become a stored range, and all must fit one state record.
 const MAX_WINDOW_OFFSETS: i64 = 20_000;
 
 /// One fetch in progress.
@@ -21,6 +21,17 @@ struct Fetch<'a> {
 }
 
 impl SharePartition {
+    /// Whether `member` may call [`Self::acquire`] now. A last delivery needs a poll of its own.
+    pub fn may_acquire(&self, member: &str, isolation: Isolation) -> bool {
+        let next = self.window.available_from(Offset::ZERO).next();
+        match next.filter(|span| self.window.limit().is_last_delivery(span)) {
+            Some(last) => {
+                last.is_isolated_by(isolation) && self.window.locked_by(member).next().is_none()
+            }
+            None => !self.holds_last_delivery(member),
+        }
+    }
+
     /// Locks available records in `batches` for `member`. They must be the log's consecutive
     /// batches from `from` on, which is an earlier result of [`Self::next_read`].
     pub fn acquire(
@@ -67,7 +78,7 @@ impl SharePartition {
             } else {
                 batch.last
             };
-            self.change(next, last_missing, Span::after_removal);
+            self.remove(next, last_missing);
             next = next.max(batch.last.plus(1));
         }
     }
@@ -112,7 +123,7 @@ impl SharePartition {
         let mut ranges = Vec::new();
         for span in spans {
             throttle = throttle.or(self.throttle(span));
-            if self.is_delivered_alone(span.deliveries) {
+            if self.window.limit().is_last_delivery(span) {
                 quota = 1;
             } else if let Some(most) = throttle.filter(|most| *most > taken) {
                 quota = quota.min(most);
@@ -138,6 +149,9 @@ impl SharePartition {
     /// From half the delivery limit on, each delivery has half as many records as the one before,
     /// to isolate a record that crashes its worker. Returns that number.
     fn throttle(&self, span: &Span) -> Option<i64> {
+        if self.window.limit().is_last_delivery(span) {
+            return Some(1);
+        }
         let threshold = ((self.settings.delivery_limit + 1) / 2).max(2);
         let halvings = (span.deliveries - threshold + 1).min(62);
         let (first, last) = span.origin;
@@ -155,7 +169,7 @@ impl SharePartition {
             }
             self.skip_to(batch.first, batch.leader_epoch);
             let first = self.window.end();
-            let highest = self.window.start().plus(MAX_WINDOW_OFFSETS - 1);
+            let highest = first.plus(MAX_WINDOW_OFFSETS - self.window.unfinished() - 1);
             if fetch.wanted <= 0 || first > highest {
                 return;
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kuorum_protocol::{Monotonic, Offset};
 
 use super::keys::Keys;
-use super::span::{Span, State};
+use super::span::{DeliveryLimit, Span, State};
 
 /// Spans are stored and indexed by their first offset.
 #[derive(Debug, Default)]
@@ -18,19 +18,70 @@ pub(super) struct Window {
     end: Offset,
     available: BTreeSet<Offset>,
     letters_due: BTreeSet<Offset>,
+    /// Includes the records that are retried beyond the limit.
     blocked: BTreeSet<Offset>,
     held: BTreeMap<Arc<str>, BTreeSet<Offset>>,
     deadlines: BTreeSet<(Monotonic, Offset)>,
     /// The number of locked offsets.
     acquired: i64,
+    unfinished: i64,
+    limit: DeliveryLimit,
     /// Empty in unordered groups.
     keys: Keys,
     /// All keys below this offset are known. It is below the end only after loading.
     scanned: Offset,
-    available_heads: BTreeSet<Offset>,
+    heads: Heads,
+}
+
+/// The available records that are the oldest of their key.
+#[derive(Debug, Default)]
+pub(super) struct Heads {
+    /// Those that may share a poll.
+    pub ordinary: BTreeSet<Offset>,
+    /// Those that have one delivery left.
+    pub last: BTreeSet<Offset>,
+    /// Those that are retried beyond the limit.
+    pub retrying: BTreeSet<Offset>,
+}
+
+impl Heads {
+    pub fn contains(&self, offset: Offset) -> bool {
+        self.sets().iter().any(|heads| heads.contains(&offset))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.sets().iter().all(|heads| heads.is_empty())
+    }
+
+    fn sets(&self) -> [&BTreeSet<Offset>; 3] {
+        [&self.ordinary, &self.last, &self.retrying]
+    }
+
+    fn remove(&mut self, offset: Offset) {
+        let _ = self.ordinary.remove(&offset)
+            || self.last.remove(&offset)
+            || self.retrying.remove(&offset);
+    }
 }
 
 impl Window {
+    pub fn limit(&self) -> DeliveryLimit {
+        self.limit
+    }
+
+    /// Sets the delivery limit, on which the indexes depend.
+    pub fn set_limit(&mut self, limit: DeliveryLimit) {
+        if std::mem::replace(&mut self.limit, limit) != limit {
+            self.blocked.clear();
+            self.update(self.start(), self.end, Some);
+        }
+    }
+
+    /// Returns the number of unfinished offsets.
+    pub fn unfinished(&self) -> i64 {
+        self.unfinished
+    }
+
     pub fn start(&self) -> Offset {
         self.spans.keys().next().copied().unwrap_or(self.end)
     }
@@ -56,8 +107,8 @@ impl Window {
         &self.keys
     }
 
-    pub fn available_heads(&self) -> &BTreeSet<Offset> {
-        &self.available_heads
+    pub fn available_heads(&self) -> &Heads {
+        &self.heads
     }
 
     pub fn get(&self, offset: Offset) -> Option<&Span> {
@@ -136,6 +187,7 @@ impl Window {
             && span.deliveries == 0
         {
             span.last = offset;
+            self.unfinished += 1;
             self.end = offset.plus(1);
         } else {
             self.push(Span::new(offset, offset));
@@ -214,14 +266,19 @@ impl Window {
     }
 
     fn index(&mut self, span: &Span, present: bool) {
+        let count = if present { span.count() } else { -span.count() };
+        self.unfinished += count;
+        if self.limit.blocking_cause(span).is_some() {
+            set(&mut self.blocked, span.first, present);
+        }
         match &span.state {
             State::Available => set(&mut self.available, span.first, present),
             State::LetterDue(..) => set(&mut self.letters_due, span.first, present),
-            State::Blocked(_) => set(&mut self.blocked, span.first, present),
+            State::Blocked(_) => {}
             State::BackingOff(until) => set(&mut self.deadlines, (*until, span.first), present),
             State::Acquired(lock) => {
                 set(&mut self.deadlines, (lock.until, span.first), present);
-                self.acquired += if present { span.count() } else { -span.count() };
+                self.acquired += count;
                 let held = self.held.entry(lock.member.clone()).or_default();
                 set(held, span.first, present);
                 if held.is_empty() {
@@ -232,16 +289,21 @@ impl Window {
     }
 
     fn index_head(&mut self, offset: Offset) {
-        let available = offset < self.scanned
-            && self
-                .get(offset)
-                .is_some_and(|span| span.state == State::Available)
-            && self.keys.is_head(offset);
-        set(&mut self.available_heads, offset, available);
+        self.heads.remove(offset);
+        let available = self
+            .get(offset)
+            .filter(|span| span.state == State::Available);
+        let heads = match available.filter(|_| offset < self.scanned && self.keys.is_head(offset)) {
+            Some(span) if self.limit.is_retrying(span) => &mut self.heads.retrying,
+            Some(span) if self.limit.is_last_delivery(span) => &mut self.heads.last,
+            Some(_) => &mut self.heads.ordinary,
+            None => return,
+        };
+        heads.insert(offset);
     }
 
     fn remove_key(&mut self, offset: Offset) {
-        self.available_heads.remove(&offset);
+        self.heads.remove(offset);
         if let Some(successor) = self.keys.remove(offset) {
             self.index_head(successor);
         }

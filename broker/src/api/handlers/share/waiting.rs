@@ -96,6 +96,7 @@ pub(super) async fn acquire(
         grant: &grant,
         taken_records: 0.into(),
         taken_bytes: 0.into(),
+        is_exclusive: false.into(),
     };
     let min_bytes = size(request.min_bytes).min(fetch.max_bytes);
     if min_bytes > 1 {

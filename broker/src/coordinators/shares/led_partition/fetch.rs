@@ -5,11 +5,11 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_coordinator::share::partition::{Acquired, FetchLimits};
+use kuorum_coordinator::share::partition::{Acquired, FetchLimits, Isolation};
 use kuorum_protocol::error_code::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -22,11 +22,16 @@ use crate::replicas::parked_fetch::{Interest, ParkedFetch};
 /// ahead sends its acknowledgements only after the response.
 const HOLDER_WAIT: Duration = Duration::from_millis(5);
 
+/// After a crash, a record's last delivery waits for a member that has run for a multiple of this.
+/// The multiple differs between brokers, so that their last deliveries do not meet in one poll.
+const SETTLING_STEP: Duration = Duration::from_millis(500);
+
 /// A share session's use of a share-partition, which keeps it loaded.
 #[derive(Debug)]
 pub struct Subscription {
     pub partition: Arc<LedPartition>,
     check: u64,
+    settled_at: Instant,
 }
 
 /// One request, whose limits apply to all its partitions together.
@@ -41,6 +46,8 @@ pub struct Fetch<'a> {
     pub grant: &'a (dyn Fn(usize) -> usize + Sync),
     pub taken_records: AtomicUsize,
     pub taken_bytes: AtomicUsize,
+    /// Set once the response has a record in its last delivery, and must get no other.
+    pub is_exclusive: AtomicBool,
 }
 
 /// Records that may be sent once their ticket is committed.
@@ -78,8 +85,20 @@ impl Fetch<'_> {
         self.taken_bytes.load(Ordering::Relaxed) == 0
     }
 
+    pub(super) fn isolation(&self, settled_at: Instant) -> Isolation {
+        if !self.is_empty() {
+            Isolation::None
+        } else if Instant::now() < settled_at {
+            Isolation::Response
+        } else {
+            Isolation::Poll
+        }
+    }
+
     pub(super) fn is_over(&self) -> bool {
-        self.records_left() == 0 || self.session_ended.is_cancelled()
+        self.records_left() == 0
+            || self.is_exclusive.load(Ordering::Relaxed)
+            || self.session_ended.is_cancelled()
     }
 }
 
@@ -94,7 +113,9 @@ impl std::fmt::Debug for Fetch<'_> {
 impl Subscription {
     pub fn new(partition: Arc<LedPartition>) -> Self {
         partition.subscriptions.fetch_add(1, Ordering::Relaxed);
+        let steps = 1 + partition.log.resources.config.node_id.0.unsigned_abs() % 5;
         Self {
+            settled_at: Instant::now() + SETTLING_STEP * steps,
             check: partition.request_check(),
             partition,
         }
@@ -116,8 +137,11 @@ impl Subscription {
                 self.wake_on_records(&partition.first_fetch, 0);
             }
             if (std::mem::take(&mut is_new) || first.is_some())
-                && let Some(delivery) = partition.acquire(fetch).await?
+                && let Some(delivery) = partition.acquire(fetch, self.settled_at).await?
             {
+                if partition.act(|state, _| state.holds_last_delivery(fetch.member))? {
+                    fetch.is_exclusive.store(true, Ordering::Relaxed);
+                }
                 fetch
                     .taken_records
                     .fetch_add(delivery.count(), Ordering::Relaxed);
@@ -141,6 +165,7 @@ impl Subscription {
                 () = scanned, if first.is_none() => {}
                 () = changed, if first.is_some() => {}
                 () = partition.first_fetch.woken(), if first.is_some() => {}
+                () = sleep_until(self.settled_at), if Instant::now() < self.settled_at => is_new = true,
                 () = sleep_until(deadline) => return Ok(is_holder.then(Delivery::default)),
             }
         }
@@ -182,12 +207,16 @@ impl Drop for Subscription {
 
 impl LedPartition {
     /// Acquires the records that are available now.
-    async fn acquire(&self, fetch: &Fetch<'_>) -> Result<Option<Delivery>, ErrorCode> {
+    async fn acquire(
+        &self,
+        fetch: &Fetch<'_>,
+        settled_at: Instant,
+    ) -> Result<Option<Delivery>, ErrorCode> {
         while !fetch.is_over() {
             let log = self.refresh()?;
             let delivery = match self.is_ordered() {
-                true => Box::pin(self.acquire_heads(&log, fetch)).await,
-                false => Box::pin(self.acquire_batches(&log, fetch)).await,
+                true => Box::pin(self.acquire_heads(&log, fetch, settled_at)).await,
+                false => Box::pin(self.acquire_batches(&log, fetch, settled_at)).await,
             };
             match delivery {
                 // Retention has overtaken the read.

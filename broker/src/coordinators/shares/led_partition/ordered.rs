@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kuorum_coordinator::share::partition::Acquired;
+use bytes::Bytes;
+use kuorum_coordinator::share::partition::{Acquired, Isolation};
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::HEADER_SIZE;
 use tokio::task::coop::consume_budget;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::LedPartition;
 use super::fetch::{Delivery, Fetch};
@@ -23,6 +24,8 @@ const SCAN_BYTES: usize = 64 << 10;
 const SLOW_READ: Duration = Duration::from_millis(20);
 /// How long a status request may read ahead.
 const FILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a status request may read the keys of blocked records.
+const KEYS_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most memory that a fetch holds in decompressed batches, which the cache may have evicted.
 const MAX_HELD_BYTES: usize = 16 << 20;
 
@@ -39,10 +42,12 @@ impl LedPartition {
         &self,
         log: &LogView,
         fetch: &Fetch<'_>,
+        settled_at: Instant,
     ) -> Result<Option<Delivery>, ErrorCode> {
         let mut previous = Vec::new();
         loop {
-            let heads = self.find_heads(log, fetch).await?;
+            let isolation = fetch.isolation(settled_at);
+            let heads = self.find_heads(log, fetch, isolation).await?;
             if heads.is_empty() || heads == previous {
                 return Ok(None);
             }
@@ -59,6 +64,13 @@ impl LedPartition {
                         .clock
                         .instant(now.monotonic + it.settings().lock_duration),
                 );
+                // While the records were read, another partition may have added to the response, or
+                // one of them may have gone to another member and reached its last delivery.
+                it.tick(now);
+                let offered = it.heads(fetch.member, heads.len(), 1, fetch.isolation(settled_at));
+                selection
+                    .offsets
+                    .retain(|offset| offered.binary_search(offset).is_ok());
                 (!fetch.is_over()).then(|| it.acquire_heads(fetch.member, &selection.offsets, now))
             })?;
             let Some(acquired) = acquired else {
@@ -90,11 +102,35 @@ impl LedPartition {
         }
     }
 
+    /// Returns the keys of the records at `offsets` that can be read in time. A record without a
+    /// key has `None`.
+    pub async fn keys_at(
+        &self,
+        offsets: impl Iterator<Item = Offset>,
+    ) -> Vec<(Offset, Option<Bytes>)> {
+        let mut keys = Vec::new();
+        let read = async {
+            for offset in offsets {
+                if let Ok(Some(record)) = self.copy_record(offset).await {
+                    keys.push((offset, record.key));
+                }
+            }
+        };
+        let _ = timeout(KEYS_TIMEOUT, read).await;
+        keys
+    }
+
     /// Reads ahead only until the fetch is full, since the cache may not hold the whole window.
-    async fn find_heads(&self, log: &LogView, fetch: &Fetch<'_>) -> Result<Vec<Offset>, ErrorCode> {
+    async fn find_heads(
+        &self,
+        log: &LogView,
+        fetch: &Fetch<'_>,
+        isolation: Isolation,
+    ) -> Result<Vec<Offset>, ErrorCode> {
         loop {
             let members = self.subscriptions.load(Ordering::Relaxed).max(1);
-            let heads = self.act(|it, _| it.heads(fetch.member, fetch.records_left(), members))?;
+            let heads =
+                self.act(|it, _| it.heads(fetch.member, fetch.records_left(), members, isolation))?;
             let has_scanned = match heads.len() {
                 count if count >= fetch.records_left() => false,
                 0 => self.scan(log).await?,

@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kuorum_coordinator::share::partition::FetchLimits;
+use kuorum_coordinator::share::partition::{FetchLimits, SharePartition};
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::batches;
+use tokio::time::Instant;
 
 use super::LedPartition;
 use super::fetch::{Delivery, Fetch};
@@ -20,11 +21,19 @@ impl LedPartition {
         &self,
         log: &LogView,
         fetch: &Fetch<'_>,
+        settled_at: Instant,
     ) -> Result<Option<Delivery>, ErrorCode> {
         let mut previous = None;
+        let may_acquire = |state: &SharePartition| {
+            !fetch.is_over() && state.may_acquire(fetch.member, fetch.isolation(settled_at))
+        };
         loop {
-            let (next, locks) =
-                self.act(|it, _| (it.next_read(), it.settings().max_record_locks))?;
+            let (next, locks) = self.act(|it, _| {
+                (
+                    it.next_read().filter(|_| may_acquire(it)),
+                    it.settings().max_record_locks,
+                )
+            })?;
             let Some(from) = next.filter(|it| *it < log.end() && next != previous) else {
                 return Ok(None);
             };
@@ -42,7 +51,7 @@ impl LedPartition {
                 ..fetch.limits
             };
             let acquired = self.act(|it, now| {
-                (!fetch.is_over()).then(|| it.acquire(fetch.member, from, &headers, limits, now))
+                may_acquire(it).then(|| it.acquire(fetch.member, from, &headers, limits, now))
             })?;
             let Some(acquired) = acquired else {
                 return Ok(None);

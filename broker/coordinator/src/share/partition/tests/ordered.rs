@@ -68,14 +68,17 @@ fn only_the_holder_gets_a_record_again_after_losing_its_session() {
         queue.partition.connection_lost("m", queue.now)
     }];
     for fault in faults {
-        let mut queue = Queue::ordered("aab", |settings| settings.delivery_limit = 2);
+        let mut queue = Queue::ordered("aab", |settings| settings.delivery_limit = 3);
         assert_eq!(queue.fetch("m", 1), "0");
         fault(&mut queue);
         assert_eq!(queue.send("m", 0, 0, &[ACCEPT]), not_held(0));
         assert_eq!(queue.fetch("n", 9), "2");
         assert_eq!(queue.fetch("m", 9), "0x2");
         queue.ack("m", 0, 0, RELEASE);
-        assert_eq!(queue.fetch("n", 9), "0x3", "the repeat was no attempt");
+        assert_eq!(
+            queue.stored.ranges[0].delivery_count, 1,
+            "the repeat was no attempt"
+        );
     }
 }
 
@@ -115,18 +118,20 @@ fn a_removed_record_keeps_its_key_while_it_is_held() {
 #[test]
 fn other_keys_continue_while_members_change_and_a_record_keeps_failing() {
     let mut queue = Queue::ordered("aa bbb", |settings| settings.delivery_limit = 2);
-    for (member, delivery, other) in [("m", "0 2", 2), ("n", "0x2 3", 3)] {
-        assert_eq!(queue.fetch(member, 9), delivery);
-        queue.ack(member, 0, 0, RELEASE);
-        queue.ack(member, other, other, ACCEPT);
-        queue.close(member);
-    }
+    assert_eq!(queue.fetch("m", 9), "0 2");
+    queue.ack("m", 2, 2, ACCEPT);
+    queue.close("m");
+    assert_eq!(queue.fetch("n", 9), "0x2");
+    assert_eq!(queue.fetch("o", 9), "3");
+    queue.ack("o", 3, 3, ACCEPT);
+    queue.close("n");
     queue.fail_over();
     assert_eq!(queue.fetch("o", 9), "4");
     let blocked = BlockedRecord {
         offset: Offset(0),
         delivery_count: 2,
         cause: Cause::DeliveryLimit,
+        retrying: false,
         waiting: 1,
     };
     assert_eq!(queue.partition.status().blocked_records, [blocked]);

@@ -30,15 +30,25 @@ fn a_fetch_acquires_what_its_limits_allow() {
 }
 
 #[test]
-fn one_held_record_stops_reading_at_the_lock_limit() {
-    let mut queue = Queue::new("aa aa aa", |settings| settings.max_record_locks = 4);
-    assert_eq!(queue.fetch("m", 9), "0-3");
-    queue.ack("m", 1, 3, ACCEPT);
+fn a_held_record_stops_reading_only_once_the_window_is_full() {
+    let mut queue = Queue::new("aa aa aa aa", |settings| {
+        (settings.max_record_locks, settings.window_records) = (2, 3);
+        settings.retry_backoff = Duration::from_secs(1);
+    });
+    assert_eq!(queue.fetch("hung", 1), "0");
+    for (offset, kind) in [
+        (1, ACCEPT),
+        (2, ACCEPT),
+        (3, RELEASE),
+        (4, ACCEPT),
+        (5, RELEASE),
+    ] {
+        assert_eq!(queue.fetch("m", 9), offset.to_string());
+        queue.ack("m", offset, offset, kind);
+    }
     assert_eq!(queue.partition.next_read(), None);
-    queue.partition.connection_lost("m", queue.now);
-    assert_eq!(queue.fetch("n", 9), "0x2");
-    queue.ack("n", 0, 0, ACCEPT);
-    assert_eq!(queue.fetch("n", 9), "4-5");
+    queue.ack("hung", 0, 0, ACCEPT);
+    assert_eq!(queue.fetch("m", 9), "6");
 }
 
 #[test]

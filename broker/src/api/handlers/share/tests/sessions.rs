@@ -147,7 +147,7 @@ async fn the_next_member_sees_a_reset_and_a_change_of_ordering() {
     assert_eq!(two.fetch(&[]).await, [(1, 2, 1)]);
     two.close().await;
     queue.configure(ORDERED).await;
-    assert_eq!(three.fetch(&[]).await, [(1, 1, 1)]);
+    assert_eq!(three.fetch(&[]).await, [(1, 1, 2)]);
 }
 
 #[tokio::test]
