@@ -71,7 +71,7 @@ pub struct SharedServices {
     pub metadata: Arc<MetadataCache>,
     pub sessions: FetchSessions,
     pub follower_sessions: FollowerSessions,
-    pub share_sessions: ShareSessions,
+    pub share_sessions: Arc<ShareSessions>,
     pub fetch_memory: Arc<FetchMemory>,
     /// Reads tiered records of the replicas that the caller has obtained.
     pub remote: Arc<RemoteReader>,
@@ -107,7 +107,7 @@ impl BrokerServices {
             metadata: Arc::clone(&cluster.metadata),
             sessions: FetchSessions::new(config.fetch_session_slots),
             follower_sessions: FollowerSessions::default(),
-            share_sessions: ShareSessions::new(config.share.max_sessions),
+            share_sessions: Arc::new(ShareSessions::new(config.share.max_sessions)),
             fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
             remote: Arc::new(RemoteReader::new(
                 Arc::clone(&replicas.archive),

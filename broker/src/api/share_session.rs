@@ -37,6 +37,8 @@ pub struct ShareSession {
 #[derive(Debug, Default)]
 struct State {
     next_epoch: i32,
+    /// When the last fetch ended, or when the one in progress will end at the latest.
+    fetched_until: Option<Instant>,
     partitions: BTreeMap<Key, Slot>,
     /// The ordered share-partitions in which the member may hold locks, and until when.
     ordered: BTreeMap<Key, (Weak<LedPartition>, Instant)>,
@@ -68,6 +70,17 @@ impl ShareSessions {
 
     pub fn count(&self) -> usize {
         self.sessions.lock().len()
+    }
+
+    /// Returns the members of `group` that have been fetching after `since`.
+    pub fn fetching_members(&self, group: &str, since: Instant) -> Vec<String> {
+        let sessions = self.sessions.lock();
+        let of_group = sessions
+            .range((group.to_owned(), String::new())..)
+            .take_while(|(key, _)| key.0 == group);
+        let fetching =
+            of_group.filter(|(_, session)| session.state.lock().fetched_until > Some(since));
+        fetching.map(|(key, _)| key.1.clone()).collect()
     }
 
     /// Opens a session, which replaces the member's previous one.
@@ -139,6 +152,10 @@ impl ShareSessions {
 }
 
 impl ShareSession {
+    pub fn set_fetched_until(&self, until: Instant) {
+        self.state.lock().fetched_until = Some(until);
+    }
+
     /// Adds and removes partitions, and returns all that the session then has.
     pub fn update(&self, added: impl Iterator<Item = Key>, forgotten: &[Key]) -> Vec<Key> {
         let (mut state, now) = (self.state.lock(), Instant::now());

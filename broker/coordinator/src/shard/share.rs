@@ -4,6 +4,7 @@
 //! Clients cannot turn a share group into another kind of group, or the reverse, even if it is empty.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kuorum_protocol::{ErrorCode, Monotonic, Now, Offset, PartitionIndex, TopicId};
@@ -22,6 +23,14 @@ impl<T> Shard<T> {
 
     pub fn share_group(&self, id: &str) -> Option<&ShareGroup> {
         self.shares.get(id)
+    }
+
+    /// Sets the members that have stopped fetching. The next heartbeat gives their partitions to
+    /// other members too.
+    pub fn set_stalled_members(&mut self, id: &str, members: BTreeSet<String>) {
+        if let Some(group) = self.shares.get_mut(id) {
+            group.stalled = members;
+        }
     }
 
     /// Handles a ShareGroupHeartbeat that has passed [`ShareHeartbeat::check`].

@@ -1,7 +1,8 @@
 //! The `simple` assignor of share groups.
 //!
 //! Invariant: every partition has a member, and every member whose topics have partitions has one.
-//! Partitions are shared only if the members outnumber them, and then by equally many.
+//! Partitions are shared only if the members outnumber them, and then by equally many, or if
+//! all their members have stopped fetching.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,8 @@ pub const NAME: &str = "simple";
 /// A member's topics, and the partitions that it keeps as far as the balance allows.
 #[derive(Debug)]
 pub(crate) struct Subscriber<'a> {
+    /// The member has stopped fetching. It keeps its partitions, so that it can be seen to resume.
+    pub is_stalled: bool,
     pub topics: BTreeSet<TopicId>,
     pub previous: &'a Partitions,
 }
@@ -35,7 +38,10 @@ pub(crate) fn assign(partitions: &Partitions, members: &[Subscriber<'_>]) -> Vec
             let previous = members[subscribers[member]].previous.get(topic);
             previous.is_some_and(|it| it.contains(index))
         };
-        let readers = balance(subscribers.len(), pool.len(), had);
+        let mut readers = balance(subscribers.len(), pool.len(), had);
+        let active =
+            (0..subscribers.len()).filter(|member| !members[subscribers[*member]].is_stalled);
+        add_substitutes(&mut readers, &Vec::from_iter(active));
         for ((topic, index), readers) in pool.iter().zip(readers) {
             for member in readers {
                 let assignment = &mut assignments[subscribers[member]];
@@ -44,6 +50,16 @@ pub(crate) fn assign(partitions: &Partitions, members: &[Subscriber<'_>]) -> Vec
         }
     }
     assignments
+}
+
+/// Gives each partition that has none of the `active` members one of them, in turn.
+fn add_substitutes(readers: &mut [BTreeSet<usize>], active: &[usize]) {
+    let unread = readers
+        .iter_mut()
+        .filter(|readers| !active.iter().any(|member| readers.contains(member)));
+    for (readers, member) in unread.zip(active.iter().cycle()) {
+        readers.insert(*member);
+    }
 }
 
 /// Returns the members of each partition. Both are numbered from 0, and there is at least one of
@@ -83,6 +99,20 @@ fn balance(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_partitions_of_stalled_members_get_an_active_one_too() {
+        for (active, expected) in [
+            (&[0, 1, 2][..], "[{0}, {1}, {2}, {0}]"),
+            (&[1, 2], "[{0, 1}, {1}, {2}, {0, 2}]"),
+            (&[2], "[{0, 2}, {1, 2}, {2}, {0, 2}]"),
+            (&[], "[{0}, {1}, {2}, {0}]"),
+        ] {
+            let mut readers = balance(3, 4, |_, _| false);
+            add_substitutes(&mut readers, active);
+            assert_eq!(format!("{readers:?}"), expected);
+        }
+    }
 
     #[test]
     fn assignments_stay_even_and_stable_as_a_group_grows_and_shrinks() {

@@ -1,6 +1,7 @@
 //! Joining and leaving a share group, and its epochs.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use kuorum_protocol::ErrorCode;
@@ -144,6 +145,7 @@ impl ShareGroup {
     fn remove(&mut self, id: &str, topics: &dyn Topics, changes: &mut Changes) {
         self.write(ShareRecord::Current(id.to_owned(), None), changes);
         self.write(ShareRecord::Member(id.to_owned(), None), changes);
+        self.stalled.remove(id);
         self.raise_epoch(topics, changes);
     }
 
@@ -155,7 +157,8 @@ impl ShareGroup {
         self.write(ShareRecord::Epoch(Some(next)), changes);
     }
 
-    /// A number that changes when a subscribed topic does, or more of it is initialized.
+    /// A number that changes when a subscribed topic does, more of it is initialized, or a member
+    /// stops or resumes fetching.
     fn fingerprint(&self, topics: &dyn Topics) -> i64 {
         let names = self.subscriptions();
         let existing = self
@@ -163,7 +166,13 @@ impl ShareGroup {
             .filter(|it| topics.name(*it.0).is_some());
         let subscribed = existing.filter(|it| names.contains(&it.1.name));
         let initialized: usize = subscribed.map(|it| it.1.initialized.len()).sum();
-        fingerprint(names.iter().copied(), topics).wrapping_add_unsigned(initialized as u64)
+        let stalled = self.stalled.iter().map(|id| {
+            let mut hasher = DefaultHasher::new();
+            id.hash(&mut hasher);
+            hasher.finish()
+        });
+        let addend = stalled.fold(initialized as u64, u64::wrapping_add);
+        fingerprint(names.iter().copied(), topics).wrapping_add_unsigned(addend)
     }
 
     fn target_of(&mut self, member_id: &str, topics: &dyn Topics) -> Partitions {
@@ -172,6 +181,7 @@ impl ShareGroup {
             for (id, member) in &self.members {
                 let found = member.topics.iter().filter_map(|name| topics.find(name));
                 subscribers.push(Subscriber {
+                    is_stalled: self.stalled.contains(id),
                     topics: found.map(|(topic, _)| topic).collect(),
                     previous: self.current.get(id).map_or(&nothing, |it| &it.assigned),
                 });

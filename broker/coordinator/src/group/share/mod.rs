@@ -31,6 +31,8 @@ pub struct ShareGroup {
     /// The assignments of this epoch, once a heartbeat has needed them.
     target: BTreeMap<String, Partitions>,
     last_heartbeats: BTreeMap<String, Monotonic>,
+    /// The members that send heartbeats but have stopped fetching, as far as is known.
+    pub(crate) stalled: BTreeSet<String>,
     /// The topics whose state was seen to exist since the group was loaded or last empty. The
     /// records alone do not prove it: a restore point can have them and lack the state.
     verified: BTreeSet<TopicId>,
@@ -68,6 +70,14 @@ impl ShareGroup {
     pub fn members(&self) -> impl Iterator<Item = (&str, &MemberValue, &Current)> {
         let members = self.members.iter();
         members.filter_map(|(id, value)| Some((id.as_str(), value, self.current.get(id)?)))
+    }
+
+    /// Whether a member that stops fetching could leave a partition without a reader while another
+    /// member is idle.
+    pub fn has_divided_partitions(&self) -> bool {
+        let mut assignments = self.current.values().map(|current| &current.assigned);
+        let first = assignments.next();
+        !self.stalled.is_empty() || assignments.any(|assigned| Some(assigned) != first)
     }
 
     /// The topics that any member subscribes to.

@@ -98,8 +98,16 @@ async fn respond(
     // The first partition may fill the response, so they take turns.
     let turn = usize::try_from(epoch - epoch.signum()).unwrap_or(0) % keys.len().max(1);
     keys.rotate_left(turn);
+    // A member that only renews its locks takes no new records.
+    let fetches = !request.is_renew_ack;
+    if fetches {
+        session.set_fetched_until(Instant::now() + max_wait(request));
+    }
     let (results, verdicts) =
         join(acquire(&member, &session, request, &keys), commit(applied)).await;
+    if fetches {
+        session.set_fetched_until(Instant::now());
+    }
     Ok(build_response(&member, &session, results, verdicts))
 }
 
