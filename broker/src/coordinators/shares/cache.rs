@@ -1,7 +1,9 @@
 //! Decompressed batches for ordered share groups, which deliver one batch over many responses.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use hashlink::LinkedHashSet;
 use kuorum_coordinator::share::partition::Batch;
@@ -10,9 +12,14 @@ use kuorum_protocol::record::{BatchView, IndexedBatch, RecordError};
 use kuorum_protocol::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
+use tokio::time::Instant;
 
 /// The approximate memory of an entry without its records.
 const ENTRY_BYTES: usize = 400;
+/// How many partitions can be decompressed at once.
+const DECODE_LOCKS: usize = 16;
+/// How long batches that are larger than the cache are kept without being used.
+const OVERSIZED_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Identifies a log's contents. Entries from before a truncation or compaction are never found
 /// again, and age out.
@@ -36,12 +43,18 @@ pub struct DecodedBatch {
 /// Holds up to `share.ordering.cache.bytes`, and evicts the least recently used batch.
 #[derive(Debug)]
 pub struct BatchCache {
-    capacity: usize,
-    state: Mutex<State>,
+    ordinary: Mutex<Lru>,
+    /// The batches that are larger than the cache. Each fetch would otherwise decompress its own copy.
+    oversized: Mutex<Lru>,
+    decoding: [tokio::sync::Mutex<()>; DECODE_LOCKS],
+    hasher: RandomState,
 }
 
+/// Always keeps its newest batch, whatever its size.
 #[derive(Debug, Default)]
-struct State {
+struct Lru {
+    capacity: usize,
+    last_used: Option<Instant>,
     by_last_offset: BTreeMap<(LogVersion, Offset), Arc<DecodedBatch>>,
     by_use: LinkedHashSet<(LogVersion, Offset)>,
     bytes: usize,
@@ -84,36 +97,87 @@ fn key_hash(key: Option<&[u8]>) -> u128 {
 }
 
 impl BatchCache {
-    pub fn new(capacity: usize) -> Self {
+    pub fn new(capacity: usize, oversized_capacity: usize) -> Self {
         Self {
-            capacity,
-            state: Mutex::default(),
+            ordinary: Mutex::new(Lru::new(capacity)),
+            oversized: Mutex::new(Lru::new(oversized_capacity)),
+            decoding: Default::default(),
+            hasher: RandomState::new(),
         }
     }
 
     /// Returns the batch that covers `offset`.
     pub fn get(&self, log: LogVersion, offset: Offset) -> Option<Arc<DecodedBatch>> {
-        let state = &mut *self.state.lock();
-        let (key, batch) = state.by_last_offset.range((log, offset)..).next()?;
-        if key.0 != log || batch.header.first > offset {
-            return None;
-        }
-        state.by_use.to_back(key);
-        Some(Arc::clone(batch))
+        let ordinary = self.ordinary.lock().get(log, offset);
+        ordinary.or_else(|| {
+            let mut oversized = self.oversized.lock();
+            oversized
+                .get(log, offset)
+                .inspect(|_| oversized.last_used = Some(Instant::now()))
+        })
     }
 
     pub fn insert(&self, log: LogVersion, batch: &Arc<DecodedBatch>) {
-        let (mut state, key) = (self.state.lock(), (log, batch.header.last));
-        if batch.size() > self.capacity || !state.by_use.insert(key) {
+        let mut ordinary = self.ordinary.lock();
+        if batch.size() <= ordinary.capacity {
+            return ordinary.insert(log, batch);
+        }
+        let mut oversized = self.oversized.lock();
+        oversized.insert(log, batch);
+        oversized.last_used = Some(Instant::now());
+    }
+
+    /// Returns a guard to hold while decompressing, so that concurrent fetches share one copy.
+    pub async fn lock_decoding(&self, log: LogVersion) -> tokio::sync::MutexGuard<'_, ()> {
+        self.decoding[self.hasher.hash_one(log.partition) as usize % DECODE_LOCKS]
+            .lock()
+            .await
+    }
+
+    /// Drops the oversized batches if they are no longer used. Returns how much of
+    /// `share.memory.max.bytes` they take.
+    pub fn trim_oversized(&self) -> usize {
+        let mut oversized = self.oversized.lock();
+        if oversized
+            .last_used
+            .is_some_and(|at| at.elapsed() >= OVERSIZED_LIFETIME)
+        {
+            *oversized = Lru::new(oversized.capacity);
+        }
+        oversized.bytes.min(oversized.capacity)
+    }
+}
+
+impl Lru {
+    fn new(capacity: usize) -> Self {
+        Self {
+            capacity,
+            ..Self::default()
+        }
+    }
+
+    fn get(&mut self, log: LogVersion, offset: Offset) -> Option<Arc<DecodedBatch>> {
+        let (key, batch) = self.by_last_offset.range((log, offset)..).next()?;
+        if key.0 != log || batch.header.first > offset {
+            return None;
+        }
+        self.by_use.to_back(key);
+        Some(Arc::clone(batch))
+    }
+
+    fn insert(&mut self, log: LogVersion, batch: &Arc<DecodedBatch>) {
+        let key = (log, batch.header.last);
+        if !self.by_use.insert(key) {
             return;
         }
-        state.by_last_offset.insert(key, Arc::clone(batch));
-        state.bytes += batch.size();
-        while state.bytes > self.capacity
-            && let Some(oldest) = state.by_use.pop_front()
+        self.by_last_offset.insert(key, Arc::clone(batch));
+        self.bytes += batch.size();
+        while self.bytes > self.capacity
+            && self.by_use.len() > 1
+            && let Some(oldest) = self.by_use.pop_front()
         {
-            let evicted = state.by_last_offset.remove(&oldest);
-            state.bytes -= evicted.map_or(0, |it| it.size());
+            let evicted = self.by_last_offset.remove(&oldest);
+            self.bytes -= evicted.map_or(0, |batch| batch.size());
         }
     }
 }
@@ -133,42 +197,68 @@ mod tests {
         );
     }
 
+    const LOG: LogVersion = LogVersion {
+        partition: (TopicId::ZERO, 0),
+        leader_epoch: LeaderEpoch(0),
+        history: 1,
+        read_committed: false,
+    };
+
+    /// Inserts a batch of ten offsets, whose size is `ENTRY_BYTES`.
+    fn insert(cache: &BatchCache, first: i64) {
+        let header = Batch {
+            first: Offset(first),
+            last: Offset(first + 9),
+            leader_epoch: LOG.leader_epoch,
+            deliverable: false,
+            keys: &[],
+        };
+        cache.insert(
+            LOG,
+            &Arc::new(DecodedBatch {
+                header,
+                records: None,
+                keys: Box::default(),
+            }),
+        );
+    }
+
     #[test]
     fn the_least_recently_used_batch_is_evicted() {
-        let (cache, leader_epoch) = (BatchCache::new(2 * ENTRY_BYTES), LeaderEpoch(0));
-        let log = LogVersion {
-            partition: (TopicId::ZERO, 0),
-            leader_epoch,
-            history: 1,
-            read_committed: false,
-        };
-        let has = |offset| cache.get(log, Offset(offset)).is_some();
-        for first in [0, 10, 20].map(Offset) {
-            let header = Batch {
-                first,
-                last: first.plus(9),
-                leader_epoch,
-                deliverable: false,
-                keys: &[],
-            };
-            cache.insert(
-                log,
-                &Arc::new(DecodedBatch {
-                    header,
-                    records: None,
-                    keys: Box::default(),
-                }),
+        // The batches fit the cache, or only the room for oversized ones.
+        for cache in [
+            BatchCache::new(2 * ENTRY_BYTES, 0),
+            BatchCache::new(1, 2 * ENTRY_BYTES),
+        ] {
+            let has = |offset| cache.get(LOG, Offset(offset)).is_some();
+            for first in [0, 10, 20] {
+                insert(&cache, first);
+                assert!(has(5));
+            }
+            assert_eq!(
+                [9, 10, 19, 20, 30].map(has),
+                [true, false, false, true, false]
             );
-            assert!(has(5));
+            assert!(
+                cache
+                    .get(LogVersion { history: 0, ..LOG }, Offset(5))
+                    .is_none()
+            );
         }
-        assert_eq!(
-            [9, 10, 19, 20, 30].map(has),
-            [true, false, false, true, false]
-        );
-        assert!(
-            cache
-                .get(LogVersion { history: 0, ..log }, Offset(5))
-                .is_none()
-        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_of_any_size_is_kept_while_it_is_used() {
+        let cache = BatchCache::new(1, 2);
+        insert(&cache, 0);
+        for (idle, is_kept) in [
+            (OVERSIZED_LIFETIME / 2, true),
+            (OVERSIZED_LIFETIME / 2, true),
+            (OVERSIZED_LIFETIME, false),
+        ] {
+            tokio::time::advance(idle).await;
+            assert_eq!(cache.trim_oversized() > 0, is_kept);
+            assert_eq!(cache.get(LOG, Offset(0)).is_some(), is_kept);
+        }
     }
 }

@@ -283,6 +283,7 @@ impl LogReader {
             return Ok(found);
         }
         let stored = self.read(log, from, max_bytes).await?;
+        let _decoding = self.resources.cache.lock_decoding(log.version).await;
         run_briefly_blocking(|| {
             for (header, view) in stored.iter() {
                 let batch = match self.decode(log.version, header, &view) {
