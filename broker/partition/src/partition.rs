@@ -98,6 +98,7 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
     closure: closing::Closure,
+    retention_hold: maintenance::RetentionHold,
     /// The counter that tags a follower's requests, so that stale responses can be ignored. Like
     /// `next_proposal`, which numbers ISR proposals, it is kept across role changes so that no
     /// value repeats within this process.
@@ -182,6 +183,7 @@ impl<D: Dir, T> Partition<D, T> {
             held_errors: Waiters::default(),
             verifications: Verifications::default(),
             closure: closing::Closure::default(),
+            retention_hold: maintenance::RetentionHold::default(),
             generation: 0,
             next_proposal: 1,
             leaders_high_watermark: None,

@@ -273,7 +273,7 @@ impl<D: Dir, T> Partition<D, T> {
             by_any_limit: end(log.expired(now, until).map(|(_, it)| it)),
         };
         let start = retention.start_without_store(self.remote_log()?, &local);
-        let deleted = self.log_start()..start.min(until);
+        let deleted = self.log_start()..self.limit_retention(start.min(until));
         self.request_start(deleted.end);
         (!deleted.is_empty()).then_some(deleted)
     }

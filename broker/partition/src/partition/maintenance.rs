@@ -30,6 +30,13 @@ pub struct Checkpoint {
     pub prepared: Option<RecoveryPoint>,
 }
 
+/// See [`Partition::hold_retention`].
+#[derive(Debug, Default)]
+pub(super) struct RetentionHold {
+    from: Option<Offset>,
+    wanted: Option<Offset>,
+}
+
 impl<D: Dir, T> Partition<D, T> {
     /// Returns a flush job, unless there is nothing to flush or a flush is running. Run the job
     /// without the lock, then pass it to `finish_flush`.
@@ -203,6 +210,12 @@ impl<D: Dir, T> Partition<D, T> {
         // A mirror's source or a commit may move the log start instead.
         let moves_start = self.is_leader() && self.has_own_retention() && !self.commits_start();
         let until = match moves_start && is_confirmed {
+            true if self.retention_hold.from.is_some() => {
+                let expired = self.log.expired(now, self.high_watermark);
+                self.limit_retention(
+                    expired.map_or(self.log.start_offset(), |(_, deletion)| deletion.end),
+                )
+            }
             true => self.high_watermark,
             false => self.log.start_offset(),
         };
@@ -211,6 +224,23 @@ impl<D: Dir, T> Partition<D, T> {
             self.log_failed(error, fx);
             None
         })
+    }
+
+    /// Makes retention keep the records from `from` on, which have failed in a share group and
+    /// await their dead letters. Returns the offset up to which retention has since the last call
+    /// wanted to delete, if the hold prevented that.
+    pub fn hold_retention(&mut self, from: Option<Offset>) -> Option<Offset> {
+        self.retention_hold.from = from;
+        self.retention_hold.wanted.take()
+    }
+
+    /// Returns how far retention may delete if the records below `wanted` have expired.
+    pub fn limit_retention(&mut self, wanted: Offset) -> Offset {
+        let Some(from) = self.retention_hold.from.filter(|from| *from < wanted) else {
+            return wanted;
+        };
+        self.retention_hold.wanted = Some(wanted);
+        from
     }
 
     /// See [`kuorum_storage::Log::finish_time_check`].

@@ -14,7 +14,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::command::{Command, CommandReply, CreateTopics, NewTopic};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use kuorum_protocol::record::{BatchBuilder, Codec, Header};
+use kuorum_protocol::record::{BatchBuilder, Codec, Header, RawRecord};
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp, TopicId};
 use kuorum_transport::Clock;
 use uuid::Uuid;
@@ -27,6 +27,9 @@ use crate::replicas::disk_threads::run_blocking;
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const TOPIC_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// The start of the names of the headers that describe a failure.
+const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// This version names the topic by its id, so a recreated topic cannot escape the checks.
 const PRODUCE_VERSION: i16 = 13;
@@ -41,14 +44,45 @@ pub struct Source<'a> {
     pub partition: PartitionIndex,
 }
 
-/// A failed record. It has a key and a value only if the group copies them.
+/// A failed record.
 #[derive(Clone, Debug)]
 pub struct Letter {
     pub offset: Offset,
     pub delivery_count: i16,
     pub cause: Cause,
+    /// Empty unless the group copies records.
+    pub record: RecordCopy,
+}
+
+/// What a letter takes from its record.
+#[derive(Clone, Debug, Default)]
+pub struct RecordCopy {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
+    pub headers: Vec<Header>,
+}
+
+impl From<&RawRecord<'_>> for RecordCopy {
+    fn from(record: &RawRecord<'_>) -> Self {
+        let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
+        // A letter that was sent back and fails again describes only its latest failure.
+        let headers = record
+            .headers()
+            .filter(|(name, _)| !name.starts_with(HEADER_PREFIX.as_bytes()));
+        Self {
+            key: copy(record.key),
+            value: copy(record.value),
+            headers: headers
+                .map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), copy(value)))
+                .collect(),
+        }
+    }
+}
+
+impl RecordCopy {
+    pub fn size(&self) -> usize {
+        BatchBuilder::record_size_bound(self.key.as_deref(), self.value.as_deref(), &self.headers)
+    }
 }
 
 /// Why some letters were not written.
@@ -267,8 +301,8 @@ fn batches(
 ) -> Vec<(Vec<Offset>, BatchBuilder)> {
     let mut batches: Vec<(Vec<Offset>, BatchBuilder)> = Vec::new();
     for letter in letters {
-        let (key, value) = (letter.key.as_deref(), letter.value.as_deref());
-        let headers = headers(source, letter);
+        let (key, value) = (letter.record.key.as_deref(), letter.record.value.as_deref());
+        let headers = [&letter.record.headers[..], &headers(source, letter)].concat();
         let size = BatchBuilder::record_size_bound(key, value, &headers);
         if let Some((offsets, batch)) = batches.last_mut()
             && batch.size() + size <= max_bytes
@@ -301,7 +335,7 @@ fn headers(source: Source<'_>, letter: &Letter) -> [Header; 6] {
         ("delivery.count", letter.delivery_count.to_string()),
         ("message", message.to_owned()),
     ]
-    .map(|(name, value)| (format!("__dlq.errors.{name}"), Some(Bytes::from(value))))
+    .map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), Some(Bytes::from(value))))
 }
 
 #[cfg(test)]
@@ -336,8 +370,10 @@ mod tests {
                 offset: Offset(offset),
                 delivery_count: 1,
                 cause: Cause::Rejected,
-                key: None,
-                value: Some(vec![0_u8; size].into()),
+                record: RecordCopy {
+                    value: Some(vec![0_u8; size].into()),
+                    ..RecordCopy::default()
+                },
             });
         let mut found = Vec::new();
         for (offsets, batch) in batches(SOURCE, &Vec::from_iter(letters), 1_000, Timestamp(1)) {

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::reader::{LogReader, LogView};
 use crate::coordinators::group_configs::share_settings;
+use crate::replicas::hosted::Hosted;
 use crate::replicas::parked_fetch::ParkedFetch;
 pub use fetch::{Delivery, Fetch, Subscription};
 
@@ -117,6 +118,10 @@ impl LedPartition {
         self.act(|it, _| it.is_ordered()) == Ok(true)
     }
 
+    pub(super) fn hosted(&self) -> &Arc<Hosted> {
+        &self.log.hosted
+    }
+
     pub(super) fn leader_epoch(&self) -> LeaderEpoch {
         self.log.leader_epoch
     }
@@ -129,7 +134,12 @@ impl LedPartition {
         batches: &[Acknowledgement<'_>],
     ) -> Result<Result<Ticket, AcknowledgeError>, ErrorCode> {
         self.refresh()?;
-        self.act(|it, now| it.acknowledge(member, batches, now))
+        let result = self.act(|it, now| it.acknowledge(member, batches, now))?;
+        if result.is_err() {
+            // Late accepts take effect all the same.
+            self.wake();
+        }
+        Ok(result)
     }
 
     /// Stores the changes up to `ticket`.
@@ -279,6 +289,11 @@ impl LedPartition {
         let partition = state.partition.as_mut().ok_or(state.end.unwrap_or(STALE))?;
         let result = act(partition, resources.clock.now());
         state.committed = partition.committed();
+        resources.incidents.add(
+            &self.key,
+            &self.log.hosted.topic,
+            partition.take_incidents(),
+        );
         resources.memory.charge(
             &mut state.charged_bytes,
             INSTANCE_BYTES + partition.memory_bytes(),

@@ -4,6 +4,7 @@ mod cache;
 pub mod dead_letters;
 pub mod failures;
 pub mod groups;
+mod incidents;
 pub mod led_partition;
 pub(crate) mod letter_owner;
 pub mod partitions;

@@ -3,21 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use kuorum_coordinator::share::partition::{Resolution, Status};
+use kuorum_coordinator::share::partition::{Incidents, Resolution, Status};
 use kuorum_coordinator::share::state::ShareKey;
+use kuorum_partition::replica_set::Key;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::cache::BatchCache;
 use super::dead_letters::DeadLetters;
 use super::failures::{DeliveryFailure, Failures};
+use super::incidents::RecentIncidents;
 use super::led_partition::LedPartition;
 use super::reader::LogReader;
 use super::resources::{Memory, Resources};
@@ -25,7 +29,11 @@ use super::state_client::StateClient;
 use crate::cluster::ClusterServices;
 use crate::config::BrokerConfig;
 use crate::replicas::archive::reader::RemoteReader;
+use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
+
+/// How often retention is told which failed records it must keep.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct SharePartitions {
@@ -71,9 +79,13 @@ impl SharePartitions {
                 remote: Arc::clone(remote),
                 store: Arc::clone(store),
                 dead_letters: DeadLetters::new(config, clock, cluster),
-                cache: BatchCache::new(config.share.ordering_cache_bytes),
+                cache: BatchCache::new(
+                    config.share.ordering_cache_bytes,
+                    config.share.memory_max_bytes / 2,
+                ),
                 memory: Memory::new(config.share.memory_max_bytes),
                 failures: Failures::default(),
+                incidents: RecentIncidents::default(),
             }),
             replicas: Arc::clone(replicas),
             state: Mutex::default(),
@@ -85,6 +97,9 @@ impl SharePartitions {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut metadata = self.resources.metadata.subscribe();
         let mut tasks = JoinSet::new();
+        let (mut maintenance, mut held, mut cache_charge) =
+            (interval(MAINTENANCE_INTERVAL), Vec::new(), 0);
+        maintenance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -100,6 +115,10 @@ impl SharePartitions {
                     }
                 }
                 Ok(()) = metadata.changed() => self.follow_metadata(),
+                _ = maintenance.tick() => {
+                    held = self.hold_retention(held);
+                    self.resources.memory.charge(&mut cache_charge, self.resources.cache.trim_oversized());
+                }
             }
         }
         self.state.lock().is_stopped = true;
@@ -184,6 +203,11 @@ impl SharePartitions {
         self.resources.failures.recent()
     }
 
+    /// Returns the locks that have recently expired, and the records that were discarded.
+    pub fn incidents(&self, key: &ShareKey) -> Incidents {
+        self.resources.incidents.get(key)
+    }
+
     /// Returns how much of `share.memory.max.bytes` is in use.
     pub fn memory_bytes(&self) -> usize {
         self.resources.memory.used()
@@ -211,6 +235,44 @@ impl SharePartitions {
         let partition = image.partition(key.topic_id, key.partition)?;
         let leads = partition.leader == Some(self.resources.config.node_id);
         (leads && image.share_version() > 0).then_some(partition.leader_epoch)
+    }
+
+    /// Keeps retention from removing failed records before their letters are written, and makes
+    /// those letters due once it waits. Takes and returns the partitions that have a hold.
+    fn hold_retention(&self, previous: Vec<Arc<Hosted>>) -> Vec<Arc<Hosted>> {
+        let mut holds = BTreeMap::<Key, Vec<(Offset, Arc<LedPartition>)>>::new();
+        for partition in self.all() {
+            if let Some(offset) = partition.retention_hold() {
+                holds
+                    .entry(partition.hosted().key())
+                    .or_default()
+                    .push((offset, partition));
+            }
+        }
+        let mut held = Vec::new();
+        for groups in holds.values() {
+            let (hosted, lowest) = (
+                groups[0].1.hosted(),
+                groups.iter().map(|(offset, _)| *offset).min(),
+            );
+            if let Some(end) = hosted
+                .try_with(|log, _| log.hold_retention(lowest))
+                .flatten()
+            {
+                groups
+                    .iter()
+                    .for_each(|(_, partition)| partition.expire_blocked(end));
+            }
+            held.push(Arc::clone(hosted));
+        }
+        // A partition whose lock is taken is tried again next time.
+        let ended = previous
+            .into_iter()
+            .filter(|hosted| !holds.contains_key(&hosted.key()));
+        held.extend(
+            ended.filter(|hosted| hosted.try_with(|log, _| log.hold_retention(None)).is_none()),
+        );
+        held
     }
 
     fn follow_metadata(&self) {

@@ -8,6 +8,7 @@ use kuorum_transport::Clock;
 use super::cache::BatchCache;
 use super::dead_letters::DeadLetters;
 use super::failures::Failures;
+use super::incidents::RecentIncidents;
 use super::state_client::StateClient;
 use crate::cluster::MetadataCache;
 use crate::cluster::event_reporter::EventReports;
@@ -31,6 +32,7 @@ pub struct Resources {
     pub cache: BatchCache,
     pub memory: Memory,
     pub failures: Failures,
+    pub incidents: RecentIncidents,
 }
 
 /// Enforces `share.memory.max.bytes`. Windows stop growing at three quarters of it, and at the

@@ -193,7 +193,14 @@ impl Job<'_> {
             it.end > start
         });
         unless_lost(first_kept.await)?;
-        Ok(start)
+        let allowed = self
+            .hosted
+            .with(|partition, _| partition.limit_retention(start));
+        Ok(if allowed == start {
+            start
+        } else {
+            self.plan.upload.start
+        })
     }
 
     async fn summarize(&self, manifest: &Manifest) -> Result<Option<ChunkSummary>, Failure> {

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kuorum_coordinator::share::partition::DueLetter;
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
@@ -12,7 +11,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::LedPartition;
-use crate::coordinators::shares::dead_letters::{Letter, LetterError, Source};
+use crate::coordinators::shares::dead_letters::{Letter, LetterError, RecordCopy, Source};
 use crate::coordinators::shares::letter_owner::authorize_copy;
 
 /// The limits of one attempt.
@@ -93,11 +92,11 @@ impl LedPartition {
             }) = due.get(letters.len())
         {
             let record = match copies {
-                true => self.key_and_value(offset).await,
-                false => Ok([None, None]),
+                true => self.copy_record(offset).await,
+                false => Ok(None),
             };
-            let [key, value] = match record {
-                Ok(record) => record,
+            let record = match record {
+                Ok(record) => record.unwrap_or_default(),
                 Err(_) if !letters.is_empty() => break,
                 Err(error) => {
                     due.truncate(1);
@@ -108,24 +107,26 @@ impl LedPartition {
                     });
                 }
             };
-            bytes += key.iter().chain(&value).map(Bytes::len).sum::<usize>();
+            bytes += record.size();
             letters.push(Letter {
                 offset,
                 delivery_count,
                 cause,
-                key,
-                value,
+                record,
             });
         }
         due.truncate(letters.len());
         resources.dead_letters.write(source, topic, &letters).await
     }
 
-    /// Returns neither if the log no longer has the record.
-    async fn key_and_value(&self, offset: Offset) -> Result<[Option<Bytes>; 2], ErrorCode> {
+    /// Returns `None` if the log no longer has the record.
+    pub(super) async fn copy_record(
+        &self,
+        offset: Offset,
+    ) -> Result<Option<RecordCopy>, ErrorCode> {
         let log = self.log.view().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if offset < log.start {
-            return Ok([None, None]);
+            return Ok(None);
         }
         let batch = self
             .log
@@ -137,7 +138,27 @@ impl LedPartition {
             .and_then(|it| RawRecords::new(it, 1).next())
             .transpose()
             .map_err(|_| ErrorCode::CorruptMessage)?;
-        let fields = record.map_or([None, None], |it| [it.key, it.value]);
-        Ok(fields.map(|it| it.map(Bytes::copy_from_slice)))
+        Ok(record.as_ref().map(RecordCopy::from))
+    }
+
+    /// Returns the lowest offset that retention must keep until its dead letter is written.
+    pub fn retention_hold(&self) -> Option<Offset> {
+        let letters_fail = self.state.lock().letter_error.is_some();
+        self.act(|state, _| state.retention_hold(letters_fail))
+            .ok()?
+    }
+
+    /// Writes the letters of the blocked records below `end`, which retention is waiting to remove.
+    pub fn expire_blocked(&self, end: Offset) {
+        if let Ok(records @ 1..) = self.change(|state, _| state.expire_blocked(end)) {
+            let (group, topic) = (&*self.key.group, &*self.log.hosted.topic);
+            warn!(
+                group,
+                topic,
+                partition = self.key.partition,
+                records,
+                "retention has reached blocked records; they become dead letters, and their keys continue"
+            );
+        }
     }
 }

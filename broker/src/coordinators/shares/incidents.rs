@@ -1,0 +1,123 @@
+//! Recently expired locks and discarded records. These outlive the instances that counted them, so
+//! that health still reports a group whose members have left.
+
+use std::time::Duration;
+
+use hashlink::LinkedHashMap;
+use kuorum_coordinator::share::partition::Incidents;
+use kuorum_coordinator::share::state::ShareKey;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::warn;
+
+/// How long each kind is reported after it last happened.
+const LOCKS_LIFETIME: Duration = Duration::from_secs(5 * 60);
+const DISCARDS_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+/// The least time between two log lines about one kind in one share-partition.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const CAPACITY: usize = 10_000;
+
+#[derive(Debug, Default)]
+pub struct RecentIncidents(Mutex<LinkedHashMap<ShareKey, Counts>>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    expired_locks: Count,
+    discarded: Count,
+}
+
+/// A count that returns to zero once it has not grown for its lifetime.
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    value: u64,
+    until: Option<Instant>,
+    next_log: Option<Instant>,
+}
+
+impl Count {
+    fn get(&self, now: Instant) -> u64 {
+        self.until
+            .filter(|until| now < *until)
+            .map_or(0, |_| self.value)
+    }
+
+    /// Returns whether the addition should be logged.
+    fn add(&mut self, count: u64, lifetime: Duration, now: Instant) -> bool {
+        if count == 0 {
+            return false;
+        }
+        (self.value, self.until) = (self.get(now) + count, Some(now + lifetime));
+        let is_due = self.next_log.is_none_or(|next| next <= now);
+        if is_due {
+            self.next_log = Some(now + LOG_INTERVAL);
+        }
+        is_due
+    }
+}
+
+impl RecentIncidents {
+    pub fn add(&self, key: &ShareKey, topic: &str, incidents: Incidents) {
+        if incidents == Incidents::default() {
+            return;
+        }
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut counts = all.remove(key).unwrap_or_default();
+        let (group, partition) = (&*key.group, key.partition);
+        if counts
+            .expired_locks
+            .add(incidents.expired_locks, LOCKS_LIFETIME, now)
+        {
+            warn!(
+                group,
+                topic,
+                partition,
+                records = incidents.expired_locks,
+                "a share group's member did not acknowledge records before their locks expired"
+            );
+        }
+        if counts
+            .discarded
+            .add(incidents.discarded, DISCARDS_LIFETIME, now)
+        {
+            let first = incidents.first_discarded.map(|offset| offset.0);
+            warn!(
+                group,
+                topic,
+                partition,
+                records = incidents.discarded,
+                first,
+                "a share group without a dead-letter topic discarded failed records"
+            );
+        }
+        all.insert(key.clone(), counts);
+        if all.len() > CAPACITY {
+            all.pop_front();
+        }
+    }
+
+    pub fn get(&self, key: &ShareKey) -> Incidents {
+        let (counts, now) = (
+            self.0.lock().get(key).copied().unwrap_or_default(),
+            Instant::now(),
+        );
+        Incidents {
+            expired_locks: counts.expired_locks.get(now),
+            discarded: counts.discarded.get(now),
+            first_discarded: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_ends_a_lifetime_after_its_last_addition() {
+        let (mut count, start) = (Count::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let logged = [0, 9, 200].map(|seconds| count.add(2, LOCKS_LIFETIME, at(seconds)));
+        assert_eq!(logged, [true, false, true]);
+        assert_eq!([499, 500].map(|seconds| count.get(at(seconds))), [6, 0]);
+    }
+}
