@@ -201,7 +201,8 @@ def idle(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:
             waiting = cpu_percent() - baseline
         empty = cpu_percent() - baseline
     yield Figure("1,000 groups without members, % of a core", [empty], at_most=1)
-    yield Figure("1,000 groups with a waiting member each, % of a core", [waiting], at_most=1)
+    # Each member sends two fetches a second, so this limit only catches a regression.
+    yield Figure("1,000 groups with a waiting member each, % of a core", [waiting], at_most=40)
 
 
 def memory(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from confluent_kafka import KafkaException, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from check import check, end, equal
 from client_security import LIBRDKAFKA
 from members import SOURCES, TIMEOUT_S, Client, ClientError, Record, wait
-from queues import ADMIN, CONFIG, ORDERED, Queue, configure, kuorum, result, values
+from queues import ADMIN, CONFIG, ORDERED, Queue, configure, kuorum, producer, result, values
 
 PYTHON = Client("librdkafka")
 UNORDERED = {"share.ordering": "none"}
@@ -126,6 +126,23 @@ def deleted_blocked_record() -> None:
     wait("the warning to end", lambda: not health_reports("SHARE_KEYS_BLOCKED", queue))
 
 
+@check("a blocked record gets its letter, with its headers, before retention removes it")
+def letter_before_retention() -> None:
+    queue = Queue(ORDERED)
+    queue.enable_letters()
+    with producer({}) as writer:
+        writer.produce(queue.name, "budi:A", "budi", headers={"idempotency": "4711"})
+    with queue.member(PYTHON) as member:
+        member.work(1, lambda _: "REJECT")
+    described = ("groups", "describe", queue.name)
+    wait("the key to be shown", lambda: "budi" in kuorum(*described, check=False))
+    configure("topic", queue.name, {"retention.ms": "3000"})
+    (letter,) = queue.letters(1)
+    equal((letter["value"], letter["idempotency"]), ("budi:A", "4711"))
+    oldest = {TopicPartition(queue.name, 0): OffsetSpec.earliest()}
+    wait("retention to go on", lambda: result(ADMIN.list_offsets(oldest)).offset == 1)
+
+
 @check("a letter that its topic refuses is reported, and arrives once the topic is fixed")
 def failing_letters() -> None:
     queue = Queue(ORDERED | {"share.ordering.on.failure": "skip"})
@@ -160,13 +177,15 @@ def change_of_ordering() -> None:
 def example() -> None:
     page = (SOURCES.parents[1] / "docs/ordering.md").read_text()
     page = re.sub("bookings|tellers", rf"\g<0>-{time.time_ns()}", page)
-    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```", page, re.M | re.S))
+    section = page.partition("## An ordered queue")[2]
+    setup, program, bank, output = re.findall(r"^```\w+\n(.*?)^```", section, re.M | re.S)[:4]
     path = f"{Path(os.environ['KUORUM']).parent}:{os.environ['PATH']}"
-    subprocess.run(["bash", "-euc", blocks["sh"]], env=os.environ | {"PATH": path}, check=True,
+    subprocess.run(["bash", "-euc", setup], env=os.environ | {"PATH": path}, check=True,
                    stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
-    before, after = blocks["python"].split('"bootstrap.servers": "localhost:9092"')
-    command = ["timeout", str(TIMEOUT_S), sys.executable, "-uc", f"{before}**{CONFIG}{after}"]
-    expected = blocks["text"].splitlines(keepends=True)
+    program = program.replace("from bank import book", bank)
+    program = program.replace("ShareConsumer(settings)", f"ShareConsumer(settings | {CONFIG})")
+    command = ["timeout", str(TIMEOUT_S), sys.executable, "-uc", program]
+    expected = output.splitlines(keepends=True)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as worker:
         assert worker.stdout
         printed = [worker.stdout.readline() for _ in expected]

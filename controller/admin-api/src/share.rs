@@ -22,6 +22,18 @@ pub struct ShareProgress {
     pub in_flight: Option<u64>,
     /// The keys whose oldest unfinished record has failed, and must be retried or skipped.
     pub blocked_keys: u64,
+    /// Those of `blocked_keys` whose record workers have released, and that are still retried at
+    /// the longest backoff.
+    #[serde(default)]
+    pub retrying_keys: u64,
+    /// The records whose lock expired while their member was connected. The leader counts them
+    /// until none has expired for five minutes.
+    #[serde(default)]
+    pub expired_locks: u64,
+    /// The records that failed without a dead-letter topic. The leader counts them until none has
+    /// been discarded for 24 hours.
+    #[serde(default)]
+    pub discarded: u64,
     /// The oldest 100 records that block a key.
     pub blocked: Vec<BlockedRecord>,
     /// The failed records whose dead letters are not committed yet.
@@ -44,6 +56,13 @@ pub struct BlockedRecord {
     pub deliveries: i16,
     /// Whether a member rejected the record. Otherwise it reached the delivery limit.
     pub rejected: bool,
+    /// Whether the record is still retried at the longest backoff.
+    #[serde(default)]
+    pub retrying: bool,
+    /// The start of the record's key, as text or as `0x` and hexadecimal digits. It is `null` if the
+    /// record has none, it could not be read in time, or the caller lacks READ on the topic.
+    #[serde(default)]
+    pub key: Option<String>,
 }
 
 /// The key with the most records in a full window.

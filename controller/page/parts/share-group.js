@@ -95,7 +95,12 @@ export function blockedKeys({ name, partitions }) {
             `${topic}-${partition}, offset ${offset}`,
           ),
       },
-      { name: 'Cause', cell: ({ rejected }) => (rejected ? 'Rejected' : 'Delivery limit') },
+      { name: 'Key', cell: ({ key }) => key != null && h('code', key) },
+      {
+        name: 'Cause',
+        cell: ({ rejected, retrying }) =>
+          rejected ? 'Rejected' : retrying ? 'Released, still retried' : 'Delivery limit',
+      },
       { name: 'Deliveries', kind: 'number', cell: ({ deliveries }) => number(deliveries) },
       { name: 'Retention left', kind: 'number', cell: ({ left }) => duration(left) },
       {

@@ -5,8 +5,9 @@
 
 pub(super) mod live;
 mod progress;
+pub(super) mod stalled;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,17 +15,19 @@ use kuorum_admin_api::{
     AssignedTopic, Group, GroupDetail, GroupMember, GroupPartition, ShareProgress,
 };
 use kuorum_coordinator::group::share::{ShareGroup, assignor};
-use kuorum_coordinator::share::state::{DeliveryState, ShareKey};
+use kuorum_coordinator::share::settings::ShareSettings;
+use kuorum_coordinator::share::state::ShareKey;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::group::ORDERING;
 use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, LeaderEpoch};
+use kuorum_protocol::{BrokerId, LeaderEpoch, TopicId};
 use tokio::time::{Instant, timeout_at};
 
 use super::GroupWatch;
 use super::leaders::OffsetsQuery;
 use super::report::Report;
+use crate::coordinators::group_configs::share_settings;
 use live::LiveQuery;
 use progress::Stored;
 
@@ -34,6 +37,8 @@ const STATE_TIMEOUT: Duration = Duration::from_millis(600);
 const TIMEOUT_PER_STATE: Duration = Duration::from_micros(200);
 /// How often leaders are told to load the share-partitions that have dead letters due.
 const LETTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a new group may take to get its state, which includes creating the state topic.
+const INITIALIZATION_TIME: Duration = Duration::from_secs(15);
 
 impl GroupWatch {
     /// Returns a share group, if this broker coordinates one with that name.
@@ -46,7 +51,9 @@ impl GroupWatch {
 
     pub(super) async fn describe_share(&self, name: &str, group: ShareGroup) -> GroupDetail {
         let member_details = members(&self.leaders.metadata.image(), &group);
-        let (mut reports, silent) = self.share_reports(&[(name.to_owned(), group)]).await;
+        let (mut reports, silent) = self
+            .share_reports_with(&[(name.to_owned(), group)], true)
+            .await;
         let report = reports.pop().expect("each group has a report");
         GroupDetail {
             group: report.summary,
@@ -63,7 +70,17 @@ impl GroupWatch {
         &self,
         groups: &[(String, ShareGroup)],
     ) -> (Vec<Report>, BTreeSet<BrokerId>) {
+        self.share_reports_with(groups, false).await
+    }
+
+    /// With `keys`, the leaders also read the keys of the blocked records.
+    async fn share_reports_with(
+        &self,
+        groups: &[(String, ShareGroup)],
+        keys: bool,
+    ) -> (Vec<Report>, BTreeSet<BrokerId>) {
         let image = self.leaders.metadata.image();
+        self.track_uninitialized();
         let mut wanted = Vec::new();
         for (index, (name, group)) in groups.iter().enumerate() {
             for (topic_id, partitions) in group.initialized() {
@@ -85,14 +102,13 @@ impl GroupWatch {
                 next: stored.as_ref().and_then(|it| it.start),
                 ..OffsetsQuery::new(topic, key.partition)
             });
-            of_memory.push(LiveQuery::new(
-                key,
-                stored.as_ref().is_some_and(|it| it.is_active),
-            ));
+            let is_active = stored.as_ref().is_some_and(|it| it.is_active);
+            of_memory.push(LiveQuery::new(key, is_active).with_keys(keys));
         }
         let (logs, live) = tokio::join!(self.leaders.ask(&of_logs), self.ask_live(&of_memory));
         let now = self.clock.wall();
-        let mut partitions = Vec::from_iter(groups.iter().map(|(_, it)| uninitialized(&image, it)));
+        let mut partitions =
+            Vec::from_iter(groups.iter().map(|(name, _)| self.overdue(&image, name)));
         let found = states.into_iter().zip(logs.places).zip(live);
         for ((index, topic, key), ((stored, log), live)) in wanted.iter().zip(found) {
             let retention = retention_ms(&image, topic);
@@ -128,16 +144,57 @@ impl GroupWatch {
                 Report {
                     summary,
                     partitions,
+                    never_committed: BTreeMap::new(),
                 }
             });
         (reports.collect(), logs.silent)
+    }
+
+    /// Notes since when each group has lacked its state in a topic.
+    fn track_uninitialized(&self) {
+        let (now, mut lacking) = (self.clock.now().monotonic, BTreeMap::new());
+        self.coordinators.for_each_loaded(|shard| {
+            for (name, group) in shard.share_groups() {
+                let topics = uninitialized(group).into_iter();
+                lacking.extend(topics.map(|id| ((name.to_owned(), id), now)));
+            }
+        });
+        let mut known = self.uninitialized.lock();
+        for (key, since) in &mut lacking {
+            *since = known.get(key).copied().unwrap_or(now);
+        }
+        *known = lacking;
+    }
+
+    /// Returns the partitions in which a group has lacked its state for longer than a new one does.
+    fn overdue(&self, image: &MetadataImage, group: &str) -> Vec<GroupPartition> {
+        let (now, known) = (self.clock.now().monotonic, self.uninitialized.lock());
+        let topics = known
+            .range((group.to_owned(), TopicId::ZERO)..)
+            .take_while(|(key, _)| key.0 == group);
+        let overdue = topics.filter(|(_, since)| now.since(**since) >= INITIALIZATION_TIME);
+        let mut partitions = Vec::new();
+        for topic in overdue.filter_map(|(key, _)| image.topic_by_id(key.1)) {
+            let error = "the group's state in __share_group_state is not created yet";
+            partitions.extend(topic.partitions.keys().map(|index| GroupPartition {
+                topic: topic.name.clone(),
+                partition: *index,
+                share: Some(ShareProgress {
+                    in_flight: Some(0),
+                    delivery_error: Some(error.to_owned()),
+                    ..ShareProgress::default()
+                }),
+                ..GroupPartition::default()
+            }));
+        }
+        partitions
     }
 
     /// Reads a stored state without fencing its leader. Returns `None` if that fails.
     async fn stored(&self, key: &ShareKey, deadline: Instant) -> Option<Stored> {
         let read = self.share_state.load(key, LeaderEpoch::UNKNOWN);
         match timeout_at(deadline, read).await.ok()? {
-            Ok(state) => Some(Stored::from(&state)),
+            Ok(state) => Some(Stored::new(&state, &self.share_settings(&key.group))),
             // The state has just been deleted.
             Err(ErrorCode::InvalidRequest | ErrorCode::UnknownTopicOrPartition) => {
                 Some(Stored::default())
@@ -146,18 +203,21 @@ impl GroupWatch {
         }
     }
 
-    /// Makes leaders write the due letters of the states that this broker stores. Otherwise a new
-    /// leader would not learn of them until a member fetches.
+    fn share_settings(&self, group: &str) -> ShareSettings {
+        share_settings(&self.config.share, &self.leaders.metadata.image(), group)
+    }
+
+    /// Makes leaders load the states of this broker that have failed records which are owed a letter.
+    /// Otherwise a new leader would neither write it nor hold retention until a member fetches.
     pub(super) async fn resume_letters(&self) {
         loop {
             self.clock.sleep(LETTER_CHECK_INTERVAL).await;
+            self.track_uninitialized();
             let mut due = Vec::new();
             self.share_state.shards.for_each_loaded(|shard| {
                 for (key, state) in shard.states() {
-                    if state
-                        .ranges
-                        .iter()
-                        .any(|it| it.state == DeliveryState::Archiving)
+                    if !state.ranges.is_empty()
+                        && progress::owes_letters(state, &self.share_settings(&key.group))
                     {
                         due.push(LiveQuery::new(key, true));
                     }
@@ -168,29 +228,13 @@ impl GroupWatch {
     }
 }
 
-/// Returns the partitions of subscribed topics that cannot be assigned, because they lack a state.
-fn uninitialized(image: &MetadataImage, group: &ShareGroup) -> Vec<GroupPartition> {
+/// Returns the subscribed topics whose partitions cannot be assigned, because they lack a state.
+fn uninitialized(group: &ShareGroup) -> Vec<TopicId> {
     let subscribed = group.subscriptions();
-    let mut partitions = Vec::new();
-    for (id, known) in group.state_topics() {
-        let is_awaited = known.initialized.is_empty() && subscribed.contains(&known.name);
-        let Some(topic) = image.topic_by_id(*id).filter(|_| is_awaited) else {
-            continue;
-        };
-        partitions.extend(topic.partitions.keys().map(|index| GroupPartition {
-            topic: topic.name.clone(),
-            partition: *index,
-            share: Some(ShareProgress {
-                in_flight: Some(0),
-                delivery_error: Some(
-                    "the group's state in __share_group_state is not created yet".to_owned(),
-                ),
-                ..ShareProgress::default()
-            }),
-            ..GroupPartition::default()
-        }));
-    }
-    partitions
+    let topics = group.state_topics();
+    let awaited =
+        topics.filter(|(_, it)| it.initialized.is_empty() && subscribed.contains(&it.name));
+    awaited.map(|(id, _)| *id).collect()
 }
 
 /// Returns how long a topic keeps its records, or `None` if it does not delete them by age.

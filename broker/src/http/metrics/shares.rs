@@ -22,6 +22,10 @@ metric_table! {
         waiting: ByTopic = "kuorum_sharegroup_waiting_records", "Records that are neither in flight nor failed";
         in_flight: ByTopic = "kuorum_sharegroup_in_flight_records", "Records that members hold";
         blocked: ByTopic = "kuorum_sharegroup_blocked_keys", "Keys that wait for a retry or skip";
+        expired: ByTopic = "kuorum_sharegroup_expired_locks",
+            "Records whose lock expired with their member connected, until none has for five minutes";
+        discarded: ByTopic = "kuorum_sharegroup_discarded_records",
+            "Records that failed without a dead-letter topic, until none has for 24 hours";
         letters: ByTopic = "kuorum_sharegroup_failing_dead_letters",
             "Dead letters that are due in partitions whose last attempt to write some failed";
         failing: ByTopic = "kuorum_sharegroup_failing_partitions", "Partitions that fail to deliver records";
@@ -62,6 +66,8 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
             if let Some(share) = share.filter(|it| it.in_flight.is_some()) {
                 let error = share.dead_letter_error.as_ref();
                 add(&series.in_flight, share.in_flight);
+                add(&series.expired, Some(share.expired_locks));
+                add(&series.discarded, Some(share.discarded));
                 add(
                     &series.letters,
                     Some(error.map_or(0, |_| share.pending_dead_letters)),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::FullWindow;
+use kuorum_admin_api::{DataFormat, FullWindow};
 use kuorum_coordinator::share::partition::Resolution;
 use kuorum_coordinator::share::state::ShareKey;
 use kuorum_metadata::rpc::RpcError;
@@ -22,6 +22,8 @@ use crate::http::group_watch::GroupWatch;
 pub(crate) const PATH_LIVE: &str = "/internal/v1/groups/share-partitions";
 /// How long a query waits for its share-partition to load.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(400);
+/// A longer key is shown by its start.
+const MAX_KEY_CHARS: usize = 100;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LiveQuery {
@@ -30,6 +32,9 @@ pub(crate) struct LiveQuery {
     partition: PartitionIndex,
     /// Whether to load the share-partition. Monitoring must not keep idle ones in memory.
     load: bool,
+    /// Whether to read the keys of the blocked records.
+    #[serde(default)]
+    keys: bool,
 }
 
 impl LiveQuery {
@@ -39,17 +44,27 @@ impl LiveQuery {
             topic_id: key.topic_id,
             partition: key.partition,
             load,
+            keys: false,
         }
+    }
+
+    pub(super) fn with_keys(self, keys: bool) -> Self {
+        Self { keys, ..self }
     }
 }
 
 /// What only the leader knows. The default describes a share-partition that is not loaded.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Live {
     pub in_flight: u64,
     pub full_window: Option<FullWindow>,
     pub letter_error: Option<String>,
     pub delivery_error: Option<String>,
+    pub expired_locks: u64,
+    pub discarded: u64,
+    /// The keys of the blocked records, by offset.
+    pub blocked_keys: BTreeMap<i64, String>,
 }
 
 impl From<ShareStatus> for Live {
@@ -61,7 +76,7 @@ impl From<ShareStatus> for Live {
                 records: key.records,
             }),
             letter_error: loaded.letter_error,
-            delivery_error: None,
+            ..Self::default()
         }
     }
 }
@@ -113,6 +128,8 @@ impl GroupWatch {
             let key = ShareKey::new(&query.group, query.topic_id, query.partition);
             let mut known = loaded.remove(&key).map(Live::from).unwrap_or_default();
             known.delivery_error = failures.get(&key).map(ToString::to_string);
+            let incidents = self.shares.incidents(&key);
+            (known.expired_locks, known.discarded) = (incidents.expired_locks, incidents.discarded);
             // Loading also notices a reset, which would have ended these problems.
             let load = query.load || known.full_window.is_some() || known.letter_error.is_some();
             answers.push(async move {
@@ -123,6 +140,12 @@ impl GroupWatch {
                 match status {
                     Ok(Ok(status)) => Some(Live {
                         delivery_error: known.delivery_error,
+                        expired_locks: known.expired_locks,
+                        discarded: known.discarded,
+                        blocked_keys: match query.keys {
+                            true => Box::pin(self.blocked_keys(&status)).await,
+                            false => BTreeMap::new(),
+                        },
                         ..Live::from(status)
                     }),
                     _ => known.delivery_error.is_some().then_some(known),
@@ -130,6 +153,22 @@ impl GroupWatch {
             });
         }
         join_all(answers).await
+    }
+
+    async fn blocked_keys(&self, loaded: &ShareStatus) -> BTreeMap<i64, String> {
+        let Some(partition) = self.shares.get(&loaded.key) else {
+            return BTreeMap::new();
+        };
+        let offsets = Vec::from_iter(
+            loaded
+                .status
+                .blocked_records
+                .iter()
+                .map(|record| record.offset),
+        );
+        let keys = partition.keys_at(offsets.into_iter()).await.into_iter();
+        keys.filter_map(|(offset, key)| Some((offset.0, key_text(&key?))))
+            .collect()
     }
 
     /// Retries or skips blocked records of a partition that this broker leads. Returns their number
@@ -155,5 +194,20 @@ impl GroupWatch {
             );
             RpcError::new(ErrorCode::RequestTimedOut, message)
         })
+    }
+}
+
+/// Returns a key as text, or in hexadecimal if it is not printable.
+fn key_text(key: &[u8]) -> String {
+    let text = match str::from_utf8(key) {
+        Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+        _ => format!(
+            "0x{}",
+            DataFormat::hex(&key[..key.len().min(MAX_KEY_CHARS)])
+        ),
+    };
+    match text.char_indices().nth(MAX_KEY_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
     }
 }

@@ -3,7 +3,8 @@
 //! Invariant: a figure that depends on a missing answer is unknown, never 0.
 
 use kuorum_admin_api::{BlockedRecord, GroupPartition, ShareProgress, ShareSummary};
-use kuorum_coordinator::share::state::{Cause, DeliveryState, StoredState};
+use kuorum_coordinator::share::settings::ShareSettings;
+use kuorum_coordinator::share::state::{Cause, DeliveryState, StateRange, StoredState};
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp};
 
 use super::live::Live;
@@ -24,8 +25,26 @@ pub(super) struct Stored {
     progress: ShareProgress,
 }
 
-impl From<&StoredState> for Stored {
-    fn from(state: &StoredState) -> Self {
+/// Whether the records have reached the delivery limit by being released, and are still retried.
+fn is_retrying(range: &StateRange, settings: &ShareSettings) -> bool {
+    settings.blocks()
+        && match range.state {
+            DeliveryState::Available => range.delivery_count >= settings.delivery_limit,
+            DeliveryState::Acquired => range.delivery_count > settings.delivery_limit,
+            _ => false,
+        }
+}
+
+/// Whether a dead letter is due, or will be once retention reaches a blocked record.
+pub(super) fn owes_letters(state: &StoredState, settings: &ShareSettings) -> bool {
+    state.ranges.iter().any(|range| {
+        let blocks = range.state == DeliveryState::Blocked || is_retrying(range, settings);
+        range.state == DeliveryState::Archiving || (blocks && settings.dead_letter_topic.is_some())
+    })
+}
+
+impl Stored {
+    pub fn new(state: &StoredState, settings: &ShareSettings) -> Self {
         let mut stored = Self {
             start: Some(state.start_offset).filter(|it| it.0 >= 0),
             ..Self::default()
@@ -33,16 +52,18 @@ impl From<&StoredState> for Stored {
         let progress = &mut stored.progress;
         for range in &state.ranges {
             let count = range.last.0 - range.first.0 + 1;
+            let retrying = is_retrying(range, settings);
             stored.is_active |=
-                range.state != DeliveryState::Available && !range.state.is_finished();
+                retrying || (range.state != DeliveryState::Available && !range.state.is_finished());
             match range.state {
-                DeliveryState::Available | DeliveryState::Acquired => {}
+                DeliveryState::Available | DeliveryState::Acquired if !retrying => {}
                 DeliveryState::Acknowledged | DeliveryState::Archived => {
                     stored.finished += count;
                     stored.finished_end = range.last.0 + 1;
                 }
                 DeliveryState::Archiving => progress.pending_dead_letters += count.unsigned_abs(),
-                DeliveryState::Blocked => {
+                DeliveryState::Available | DeliveryState::Acquired | DeliveryState::Blocked => {
+                    progress.retrying_keys += if retrying { count.unsigned_abs() } else { 0 };
                     progress.blocked_keys += count.unsigned_abs();
                     let offsets =
                         (range.first.0..=range.last.0).take(MAX_LISTED - progress.blocked.len());
@@ -50,15 +71,15 @@ impl From<&StoredState> for Stored {
                         offset,
                         deliveries: range.delivery_count,
                         rejected: range.cause == Some(Cause::Rejected),
+                        retrying,
+                        key: None,
                     }));
                 }
             }
         }
         stored
     }
-}
 
-impl Stored {
     /// Returns the number of unfinished offsets in the log.
     fn lag(&self, log: PartitionOffsets) -> Option<i64> {
         let Some(start) = self.start else {
@@ -85,12 +106,17 @@ pub(super) fn partition(
     let lag = stored.as_ref().zip(log).and_then(|(it, log)| it.lag(log));
     let since = log.and_then(|it| it.unread_since).filter(|_| lag > Some(0));
     let age = since.map(|since| now.millis_since(since).max(0));
-    let share = stored.map(|Stored { progress, .. }| {
+    let share = stored.map(|Stored { mut progress, .. }| {
         let failed = progress.blocked_keys + progress.pending_dead_letters;
         let in_flight = live.as_ref().map(|it| it.in_flight);
         let waiting = |(lag, held): (i64, u64)| lag.unsigned_abs().saturating_sub(held + failed);
-        let live = live.unwrap_or_default();
+        let mut live = live.unwrap_or_default();
+        for record in &mut progress.blocked {
+            record.key = live.blocked_keys.remove(&record.offset);
+        }
         ShareProgress {
+            expired_locks: live.expired_locks,
+            discarded: live.discarded,
             waiting: lag.zip(in_flight).map(waiting),
             in_flight,
             dead_letter_error: live
@@ -137,6 +163,11 @@ pub(super) fn stuck(partitions: &[GroupPartition]) -> Option<String> {
         1 => reasons.push("1 key is blocked".to_owned()),
         keys => reasons.push(format!("{keys} keys are blocked")),
     }
+    if let retrying @ 1.. = known().map(|share| share.retrying_keys).sum::<u64>() {
+        reasons.push(format!(
+            "{retrying} of them will be retried without an operator"
+        ));
+    }
     if known().any(|it| it.dead_letter_error.is_some()) {
         reasons.push("its dead letters cannot be written".to_owned());
     }
@@ -146,8 +177,6 @@ pub(super) fn stuck(partitions: &[GroupPartition]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use kuorum_coordinator::share::state::StateRange;
-
     use super::*;
 
     #[test]
@@ -178,6 +207,7 @@ mod tests {
                 unread: None,
                 unread_since: Some(Timestamp(900)),
                 at_time: None,
+                may_have_markers: false,
             });
             let live = held.map(|in_flight| Live {
                 in_flight,
@@ -186,7 +216,7 @@ mod tests {
             let at = partition(
                 "t",
                 0,
-                Some((&state).into()),
+                Some(Stored::new(&state, &ShareSettings::default())),
                 log,
                 live,
                 Some(500),

@@ -108,10 +108,10 @@ fn print_tables(group: &DescribedGroup, partitions: &[GroupPartition]) -> Result
         ]);
         let Some(share) = share else { continue };
         blocked.extend(share.blocked.iter().map(|record| {
-            let cause = if record.rejected {
-                "rejected"
-            } else {
-                "delivery limit"
+            let cause = match (record.rejected, record.retrying) {
+                (true, _) => "rejected",
+                (false, true) => "released, still retried",
+                (false, false) => "delivery limit",
             };
             [
                 at.topic.clone(),
@@ -124,6 +124,7 @@ fn print_tables(group: &DescribedGroup, partitions: &[GroupPartition]) -> Result
                         .retention_left_ms
                         .map(|it| time::span(it.unsigned_abs())),
                 ),
+                or_dash(record.key.as_ref()),
             ]
         }));
         let name = format!("{}-{}", at.topic, at.partition);
@@ -164,6 +165,7 @@ fn print_tables(group: &DescribedGroup, partitions: &[GroupPartition]) -> Result
             "DELIVERIES",
             "CAUSE",
             "RETENTION LEFT",
+            "KEY",
         ],
         blocked,
     )?;
