@@ -6,6 +6,7 @@
 //! fixed times, and leaves no process or file behind.
 
 pub mod applications;
+mod bank;
 pub mod bookkeeper;
 pub mod faults;
 pub mod group;

@@ -21,6 +21,7 @@ pub(super) fn configure(lab: &Lab) -> Result<()> {
     let configure = format!(
         "configs --entity-type groups --entity-name {GROUP} --alter --add-config \
          share.ordering=key,share.ordering.on.failure=skip,share.retry.backoff.ms=20,\
+         share.isolation.level=read_committed,\
          share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name={LETTERS},\
          errors.deadletterqueue.copy.record.enable=true"
     );

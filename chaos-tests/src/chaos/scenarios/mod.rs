@@ -16,6 +16,7 @@ use super::lab::Lab;
 mod archive;
 mod controllers;
 mod disks;
+mod failing_workers;
 mod full_disks;
 mod groups;
 mod healing;
@@ -124,6 +125,7 @@ pub const ALL: &[Scenario] = &[
     archive::ALL_DISKS_LOST,
     groups::THREE_CONSUMERS,
     queues::ORDERED_QUEUE,
+    failing_workers::FAILING_WORKERS,
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,
     producers::ABORT_WHILE_UNANSWERED,
