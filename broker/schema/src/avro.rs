@@ -34,9 +34,20 @@ impl Avro {
     }
 
     pub(crate) fn decode(&self, bytes: &[u8], json: &mut Json<'_>) -> Written {
-        // Confluent's serializers omit the length if the whole schema is `bytes`.
-        if matches!(self.root, Type::Bytes(None)) {
-            return json.bytes(bytes);
+        // Confluent's Java serializer omits the length if the whole schema is `bytes`. Others write
+        // it if the schema has a logical type.
+        let mut input = Input(bytes);
+        let has_length = input
+            .zigzag()
+            .is_ok_and(|length| length > 0 && usize::try_from(length) == Ok(input.0.len()));
+        match self.root {
+            Type::Bytes(None) => return json.bytes(bytes),
+            Type::Decimal { size: None, scale } if has_length => {
+                return Err(ambiguous_decimal(bytes, input.0, scale)?);
+            }
+            Type::Decimal { size: None, scale } => return json.decimal(bytes, scale),
+            Type::BigDecimal if !has_length => return big_decimal(Input(bytes), json),
+            _ => {}
         }
         let mut reader = Reader {
             types: &self.types,
@@ -94,6 +105,10 @@ impl<'a> Reader<'a> {
             }
             Type::Decimal { size, scale } => json.decimal(self.bytes(*size)?, *scale),
             Type::BigDecimal => big_decimal(Input(self.bytes(None)?), json),
+            Type::VariableDecimal => {
+                let scale = self.int()?;
+                json.decimal(self.bytes(None)?, scale.into())
+            }
             Type::Uuid => json.quoted(Uuid::from_bytes(self.input.array()?)),
             Type::Duration => self.duration(json),
             Type::Date => self.time(1, json, |days, _| date(days)),
@@ -185,6 +200,19 @@ impl<'a> Reader<'a> {
         let length = self.input.zigzag()?;
         self.input.take(length)
     }
+}
+
+/// Describes a decimal whose first byte may be its length or a part of the number.
+fn ambiguous_decimal(whole: &[u8], after_length: &[u8], scale: i64) -> Result<String, String> {
+    let mut text = Vec::new();
+    let mut json = Json::new(&mut text, whole.len());
+    json.decimal(whole, scale)?;
+    json.raw(" from Java's serializer, or ")?;
+    json.decimal(after_length, scale)?;
+    Ok(format!(
+        "the decimal is {} from one that writes a length",
+        String::from_utf8_lossy(&text)
+    ))
 }
 
 fn big_decimal(mut input: Input<'_>, json: &mut Json<'_>) -> Written {

@@ -10,9 +10,16 @@ pub struct SchemaRef {
     pub(crate) id: SchemaId,
     /// The bytes have the size of a long or a UUID, or the id is higher than registries count.
     pub(crate) is_doubtful: bool,
+    /// The bytes have the size of a long or a UUID, so a successful decoding proves nothing.
+    pub(crate) is_ambiguous: bool,
 }
 
 impl SchemaRef {
+    /// Whether the data could as well be a long or a UUID.
+    pub fn is_ambiguous(self) -> bool {
+        self.is_ambiguous
+    }
+
     /// Returns the numeric id, or `None` for a GUID.
     pub fn id(self) -> Option<i32> {
         match self.id {
@@ -60,13 +67,22 @@ pub fn schema_ref<'a>(
     let named = headers.into_iter().filter(|it| it.0.as_ref() == wanted);
     let header = named.last().and_then(|it| it.1);
     let header = header.and_then(|it| split_guid(it).or_else(|| split_id(it)));
-    let is_doubtful =
-        header.is_none() && (matches!(bytes.len(), 8 | 16) || !bytes.starts_with(&[0, 0]));
+    let is_ambiguous = header.is_none() && matches!(bytes.len(), 8 | 16);
+    let is_doubtful = is_ambiguous || (header.is_none() && !bytes.starts_with(&[0, 0]));
     let (id, bytes, in_header) = match header {
         Some((id, rest)) => (id, bytes, Some(rest)),
-        None => split_id(bytes).map(|(id, rest)| (id, rest, None))?,
+        None => split_id(bytes)
+            .or_else(|| split_guid(bytes))
+            .map(|(id, rest)| (id, rest, None))?,
     };
-    Some((SchemaRef { id, is_doubtful }, Payload { bytes, in_header }))
+    Some((
+        SchemaRef {
+            id,
+            is_doubtful,
+            is_ambiguous,
+        },
+        Payload { bytes, in_header },
+    ))
 }
 
 /// Ids are positive, which rules out every 64-bit integer below 2^24.
@@ -94,13 +110,22 @@ mod tests {
             (b"\0\0\0\x01", None),
             (b"\0\xff\0\0\0", None),
             (&4711_i64.to_be_bytes(), None),
-            (&[1; 20], None),
+            (&[1; 16], None),
         ];
         for (bytes, id) in rows {
             let found = schema_ref(bytes, false, [("other", None)]);
             let expected = id.map(|id| (SchemaId::Number(id), &bytes[5..]));
             assert_eq!(found.map(|(it, rest)| (it.id, rest.bytes)), expected);
         }
+    }
+
+    #[test]
+    fn a_guid_can_be_a_prefix() {
+        let (found, payload) = schema_ref(&[1; 20], false, [("other", None)]).unwrap();
+        assert_eq!(
+            (found.id, payload.bytes),
+            (SchemaId::Guid(Uuid::from_bytes([1; 16])), &[1; 3][..])
+        );
     }
 
     #[test]

@@ -15,6 +15,7 @@ const MAX_EXPANSION: usize = 256;
 /// Converting to decimal digits takes quadratic time.
 const MAX_DECIMAL_BYTES: usize = 512;
 const MAX_PLAIN_SCALE: usize = 1000;
+const TOO_LARGE: &str = "its JSON would be too large";
 
 pub(crate) type Written = Result<(), String>;
 
@@ -29,6 +30,22 @@ impl<'a> Json<'a> {
         let allowed = input_bytes.saturating_mul(MAX_EXPANSION);
         let left = allowed.clamp(BASE_BYTES, MAX_BYTES);
         Self { out, left }
+    }
+
+    /// Calls `write` with `false`, and if the result is too large, starts again with `true`.
+    pub(crate) fn or_shorter(
+        &mut self,
+        mut write: impl FnMut(&mut Self, bool) -> Written,
+    ) -> Written {
+        let (start, left) = (self.out.len(), self.left);
+        match write(self, false) {
+            Err(why) if why == TOO_LARGE => {
+                self.out.truncate(start);
+                self.left = left;
+                write(self, true)
+            }
+            written => written,
+        }
     }
 
     pub(crate) fn raw(&mut self, text: &str) -> Written {
@@ -113,7 +130,7 @@ impl Write for Json<'_> {
 }
 
 fn too_large<E>(_: E) -> String {
-    "its JSON would be too large".to_owned()
+    TOO_LARGE.to_owned()
 }
 
 #[cfg(test)]

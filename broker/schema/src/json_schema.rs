@@ -17,6 +17,13 @@ pub(crate) fn title(schema: &str) -> Option<String> {
     (title.len() <= MAX_TITLE_BYTES).then_some(title)
 }
 
+/// Returns JSON text as a decoded record would have it, or `None` if it is not JSON.
+pub fn compact_json(text: &[u8]) -> Option<Vec<u8>> {
+    let mut compact = Vec::new();
+    decode(text, &mut Json::new(&mut compact, text.len())).ok()?;
+    Some(compact)
+}
+
 /// Copies the text token by token, because parsing would round numbers and reorder members.
 pub(crate) fn decode(bytes: &[u8], json: &mut Json<'_>) -> Written {
     let valid = serde_json::from_slice::<&RawValue>(bytes);

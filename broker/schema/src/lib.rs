@@ -40,6 +40,7 @@ mod time;
 
 pub use error::{DecodeError, SchemaError};
 pub use framing::{Payload, SchemaRef, schema_ref};
+pub use json_schema::compact_json;
 pub use kuorum_metadata::config_def::RegistryOptions;
 pub use registry::Registry;
 pub use schema::{Format, Schema};

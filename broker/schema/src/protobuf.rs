@@ -27,7 +27,9 @@ impl Protobuf {
 
     pub(crate) fn decode(&self, payload: Payload<'_>, json: &mut Json<'_>) -> Written {
         let (of, bytes) = self.split(payload)?;
-        write::Writer::new(json).encoded(of, bytes, 0)
+        json.or_shorter(|json, omits_defaults| {
+            write::Writer::new(json, omits_defaults).encoded(of.clone(), bytes, 0)
+        })
     }
 
     fn split<'a>(&self, payload: Payload<'a>) -> Result<(MessageDescriptor, &'a [u8]), String> {

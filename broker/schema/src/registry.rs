@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use self::cache::{Cache, Fetched};
 use self::client::Client;
 use crate::error::SchemaError;
-use crate::framing::{SchemaId, SchemaRef};
+use crate::framing::SchemaRef;
 use crate::schema::Schema;
 
 /// For a schema with all its references.
@@ -69,7 +69,7 @@ impl Registry {
         }
         let cache = Arc::clone(&self.cache);
         let task = tokio::spawn(async move {
-            let fetched = fetch(&mut client, wanted.id).await;
+            let fetched = fetch(&mut client, wanted).await;
             let (mut cache, now) = (cache.lock(), Instant::now());
             cache.insert(wanted, fetched, now);
             cache.get(wanted, now)
@@ -78,7 +78,8 @@ impl Registry {
     }
 }
 
-async fn fetch(client: &mut Client, id: SchemaId) -> Fetched {
+async fn fetch(client: &mut Client, wanted: SchemaRef) -> Fetched {
+    let id = wanted.id;
     let source = timeout(FETCH_TIMEOUT, client.source(id)).await;
     let source = source.map_err(|_| too_slow())??;
     let (size, (sender, parsed)) = (source.size(), oneshot::channel());
@@ -88,7 +89,18 @@ async fn fetch(client: &mut Client, id: SchemaId) -> Fetched {
         .stack_size(PARSER_STACK_BYTES)
         .spawn(move || drop(sender.send(Schema::parse(&source))));
     let why = match parsed.await {
-        Ok(Ok(schema)) => return Ok((Arc::new(schema), size)),
+        Ok(Ok(mut schema)) => {
+            if wanted.is_ambiguous {
+                schema.subjects = Some(client.subjects(id).await);
+            }
+            let subjects = schema
+                .subjects
+                .iter()
+                .flatten()
+                .map(String::len)
+                .sum::<usize>();
+            return Ok((Arc::new(schema), size + subjects));
+        }
         Ok(Err(why)) => why,
         Err(_) => "the parser failed".to_owned(),
     };

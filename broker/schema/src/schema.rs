@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::avro::Avro;
 use crate::error::DecodeError;
-use crate::framing::Payload;
+use crate::framing::{Payload, SchemaRef};
 use crate::json::Json;
 use crate::json_schema;
 use crate::protobuf::Protobuf;
@@ -37,7 +37,11 @@ impl Source {
 
 /// Decodes the records that were written with one schema.
 #[derive(Debug)]
-pub struct Schema(Decoder);
+pub struct Schema {
+    decoder: Decoder,
+    /// The subjects that have this schema. They are fetched only for ambiguous data.
+    pub(crate) subjects: Option<Vec<String>>,
+}
 
 #[derive(Debug)]
 enum Decoder {
@@ -49,17 +53,36 @@ enum Decoder {
 impl Schema {
     pub(crate) fn parse(source: &Source) -> Result<Self, String> {
         let (text, references) = (&source.text, &source.references);
-        Ok(Self(match source.format {
+        let decoder = match source.format {
             Format::Avro => Decoder::Avro(Avro::parse(text, references)?),
             Format::Protobuf => Decoder::Protobuf(Protobuf::parse(text, references)?),
             Format::JsonSchema => Decoder::JsonSchema {
                 title: json_schema::title(text),
             },
-        }))
+        };
+        Ok(Self {
+            decoder,
+            subjects: None,
+        })
+    }
+
+    /// Checks that data which names this schema by `id` is not a long or a UUID that only seems to.
+    /// Such data counts as written with the schema if that is registered for its topic.
+    pub fn confirm(&self, id: SchemaRef, topic: &str, is_key: bool) -> Result<(), &'static str> {
+        let suffix = if is_key { "-key" } else { "-value" };
+        let mut subjects = self.subjects.iter().flatten();
+        match !id.is_ambiguous
+            || subjects.any(|subject| subject.strip_suffix(suffix) == Some(topic))
+        {
+            true => Ok(()),
+            false => Err(
+                "it may be a long, a UUID or data with a schema of another topic; choose its format",
+            ),
+        }
     }
 
     pub fn format(&self) -> Format {
-        match self.0 {
+        match self.decoder {
             Decoder::Avro(_) => Format::Avro,
             Decoder::Protobuf(_) => Format::Protobuf,
             Decoder::JsonSchema { .. } => Format::JsonSchema,
@@ -68,7 +91,7 @@ impl Schema {
 
     /// Returns the name of the payload's type. A Protobuf schema may have several.
     pub fn name(&self, payload: Payload<'_>) -> Option<String> {
-        match &self.0 {
+        match &self.decoder {
             Decoder::Avro(avro) => avro.name().map(str::to_owned),
             Decoder::Protobuf(protobuf) => protobuf.name(payload),
             Decoder::JsonSchema { title } => title.clone(),
@@ -79,7 +102,7 @@ impl Schema {
     pub fn decode(&self, payload: Payload<'_>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         let start = out.len();
         let mut json = Json::new(out, payload.bytes.len());
-        let decoded = match &self.0 {
+        let decoded = match &self.decoder {
             Decoder::Avro(avro) => avro.decode(payload.bytes, &mut json),
             Decoder::Protobuf(protobuf) => protobuf.decode(payload, &mut json),
             Decoder::JsonSchema { .. } => json_schema::decode(payload.bytes, &mut json),

@@ -1,7 +1,7 @@
 //! Parses Avro schemas with `apache-avro`, after bounding what it will have to do.
 
 use apache_avro::{AvroResult, Schema, validator};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// The attributes that decoding needs. The library would copy a type for each alias, and reject
 /// defaults that registries accept.
@@ -52,6 +52,7 @@ pub(super) fn schemas<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Sc
 fn reduce(value: &mut Value, depth: usize) -> Result<usize, String> {
     let inner: Result<usize, String> = match value {
         Value::Object(object) => {
+            mark_connect_decimal(object);
             object.retain(|name, _| ATTRIBUTES.contains(&name.as_str()));
             object.values_mut().map(|it| reduce(it, depth + 1)).sum()
         }
@@ -62,6 +63,26 @@ fn reduce(value: &mut Value, depth: usize) -> Result<usize, String> {
         _ => Ok(0),
     };
     Ok(depth + inner?)
+}
+
+/// Gives Kafka Connect's decimal Avro's logical type, which converters omit if they know no precision.
+fn mark_connect_decimal(object: &mut Map<String, Value>) {
+    let is_decimal = object
+        .get("connect.name")
+        .is_some_and(|name| name == "org.apache.kafka.connect.data.Decimal");
+    let scale = object
+        .get("connect.parameters")
+        .and_then(|parameters| parameters["scale"].as_str()?.parse::<u32>().ok());
+    if let Some(scale) =
+        scale.filter(|_| is_decimal && object.get("type").is_some_and(|of| of == "bytes"))
+    {
+        let attributes = [
+            ("logicalType", json!("decimal")),
+            ("scale", json!(scale)),
+            ("precision", json!(scale.max(1))),
+        ];
+        object.extend(attributes.map(|(name, value)| (name.to_owned(), value)));
+    }
 }
 
 /// Producers use names that the specification forbids, such as namespaces with hyphens.

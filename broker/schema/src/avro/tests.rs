@@ -85,6 +85,33 @@ fn each_type_is_readable() {
 }
 
 #[test]
+fn a_decimal_that_is_the_whole_schema_is_never_guessed() {
+    let schema = r#"{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}"#;
+    row(schema, b"\x04\xe2", Ok("12.50"));
+    row(schema, b"\0", Ok("0.00"));
+    row(
+        schema,
+        b"\x02\x32",
+        Err("5.62 from Java's serializer, or 0.50"),
+    );
+    row(
+        &logical("bytes", "big-decimal"),
+        b"\x02\x7b\x02",
+        Ok("12.3"),
+    );
+}
+
+#[test]
+fn debeziums_decimals_are_numbers() {
+    let variable = r#""type": {"type": "record", "name": "VariableScaleDecimal", "namespace": "io.debezium.data",
+        "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]}"#;
+    row(&record(variable), b"\x04\x04\x02\x32", Ok(r#"{"f":5.62}"#));
+    let fixed = r#""type": {"type": "bytes", "connect.name": "org.apache.kafka.connect.data.Decimal",
+        "connect.parameters": {"scale": "2"}}"#;
+    row(&record(fixed), b"\x04\x02\x32", Ok(r#"{"f":5.62}"#));
+}
+
+#[test]
 fn bad_records_have_a_reason() {
     row(r#""int""#, b"\0\0\0", Err("2 bytes are left over"));
     row(r#""int""#, LARGEST_LONG, Err("32 bits"));

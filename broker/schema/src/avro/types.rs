@@ -4,6 +4,8 @@ use std::collections::HashMap;
 
 use apache_avro::schema::{InnerDecimalSchema, Name, Schema, UuidSchema};
 
+const VARIABLE_SCALE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+
 /// A size is that of a `fixed`. Without one, the data has a length.
 #[derive(Debug)]
 pub(super) enum Type {
@@ -31,6 +33,8 @@ pub(super) enum Type {
         scale: i64,
     },
     BigDecimal,
+    /// Debezium's record of a scale and an unscaled value.
+    VariableDecimal,
     Uuid,
     Duration,
     Date,
@@ -92,7 +96,11 @@ impl Types {
                 for field in &record.fields {
                     fields.push((field.name.clone(), self.resolve(&field.schema)?));
                 }
-                Type::Record(fields)
+                let is_decimal = record.name.fullname(None) == VARIABLE_SCALE_DECIMAL;
+                match fields[..] {
+                    [(_, Type::Int), (_, Type::Bytes(None))] if is_decimal => Type::VariableDecimal,
+                    _ => Type::Record(fields),
+                }
             }
             Schema::Ref { name } => {
                 let index = self.indexes.get(name);

@@ -7,7 +7,8 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 
 use crate::input::{Input, deeper};
 
-const MAX_MEMORY_BYTES: usize = 64 << 20;
+/// Enough for a record of 1 MB whose nested messages have at least six bytes each.
+const MAX_MEMORY_BYTES: usize = 256 << 20;
 /// Estimates of what the library allocates.
 const MESSAGE_BYTES: usize = 1024;
 const VALUE_BYTES: usize = 128;
@@ -18,6 +19,36 @@ const DELIMITED: u64 = 2;
 const START_GROUP: u64 = 3;
 const END_GROUP: u64 = 4;
 const FIXED_32: u64 = 5;
+
+/// The value of a field that its message does not declare.
+pub(super) enum Unknown<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Unknown<'a> {
+    /// Reads a field with its tag. A group is returned as its bytes.
+    pub(super) fn from_encoded(bytes: &'a [u8]) -> Result<Self, String> {
+        let mut input = Input(bytes);
+        match input.varint()? & 7 {
+            START_GROUP => Ok(Self::Bytes(input.0)),
+            wire_type => Self::read(wire_type, &mut input),
+        }
+    }
+
+    fn read(wire_type: u64, input: &mut Input<'a>) -> Result<Self, String> {
+        Ok(match wire_type {
+            VARINT => Self::Number(input.varint()?),
+            FIXED_64 => Self::Number(u64::from_le_bytes(input.array()?)),
+            FIXED_32 => Self::Number(u32::from_le_bytes(input.array()?).into()),
+            DELIMITED => {
+                let length = input.varint()?;
+                Self::Bytes(input.take(length)?)
+            }
+            _ => return Err(format!("there is no wire type {wire_type}")),
+        })
+    }
+}
 
 /// Reads one record's message, and those in its `Any` fields, within one memory limit.
 #[derive(Debug, Default)]
@@ -57,11 +88,22 @@ impl Reader {
             if wire_type == END_GROUP {
                 break;
             }
-            let field = u32::try_from(number).ok().and_then(|it| of.get_field(it));
-            let field = field.ok_or_else(|| format!("{} has no field {number}", of.full_name()))?;
             self.charge(VALUE_BYTES)?;
-            match (wire_type, field.kind()) {
-                (START_GROUP, Kind::Message(inner)) if field.is_group() => {
+            let declared = u32::try_from(number).ok().and_then(|number| {
+                let field = of
+                    .get_field(number)
+                    .map(|field| (field.kind(), field.is_group()));
+                field.or_else(|| {
+                    of.get_extension(number)
+                        .map(|field| (field.kind(), field.is_group()))
+                })
+            });
+            let Some((kind, is_group)) = declared else {
+                self.measure_unknown(wire_type, input, depth)?;
+                continue;
+            };
+            match (wire_type, kind) {
+                (START_GROUP, Kind::Message(inner)) if is_group => {
                     self.measure(&inner, input, depth)?
                 }
                 (DELIMITED, kind) => {
@@ -84,6 +126,25 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    fn measure_unknown(
+        &mut self,
+        wire_type: u64,
+        input: &mut Input<'_>,
+        depth: usize,
+    ) -> Result<(), String> {
+        if wire_type != START_GROUP {
+            return Unknown::read(wire_type, input).map(drop);
+        }
+        self.charge(MESSAGE_BYTES)?;
+        loop {
+            match input.varint()? & 7 {
+                END_GROUP => return Ok(()),
+                inner => self.measure_unknown(inner, input, deeper(depth)?)?,
+            }
+            self.charge(VALUE_BYTES)?;
+        }
     }
 
     fn measure_delimited(&mut self, kind: &Kind, bytes: &[u8], depth: usize) -> Result<(), String> {

@@ -119,6 +119,40 @@ fn well_known_types_are_readable() {
 }
 
 #[test]
+fn unknown_fields_are_shown_by_number() {
+    let (schema, bytes) = (
+        shop(),
+        message(2, b"\x52\x03INV\x48\x01\x52\x01\xff\x48\x02"),
+    );
+    check(
+        &schema,
+        &bytes,
+        Ok(r#"{"children":[],"9":[1,2],"10":["INV","/w=="]}"#),
+    );
+    check_mutations(&schema, &bytes);
+}
+
+#[test]
+fn ordinary_records_below_a_megabyte_are_decoded() {
+    let fields = String::from_iter(
+        (1..=300).map(|number| format!("int32 a_field_with_a_long_name_{number} = {number};")),
+    );
+    let text = format!(
+        "syntax = 'proto3'; message List {{ repeated Wide items = 1; }} message Wide {{ {fields} }}"
+    );
+    let schema = parse(Format::Protobuf, &text, &[]).unwrap();
+    for count in [40, 100_000] {
+        let item = r#"{"a_field_with_a_long_name_1":1,"a_field_with_a_long_name_2":2,"a_field_with_a_long_name_3":3}"#;
+        let bytes = message(0, &field(1, b"\x08\x01\x10\x02\x18\x03").repeat(count));
+        check(
+            &schema,
+            &bytes,
+            Ok(&format!(r#"{{"items":[{}]}}"#, vec![item; count].join(","))),
+        );
+    }
+}
+
+#[test]
 fn bad_records_have_a_reason() {
     let schema = shop();
     let trees = (0..2000).fold(Vec::new(), |inner, _| field(1, &inner));
@@ -126,12 +160,12 @@ fn bad_records_have_a_reason() {
     for (bytes, part) in [
         (Vec::new(), "indexes"),
         (message(3, b""), "indexes"),
-        (message(0, b"\x48\x01"), "shop.Payment has no field 9"),
+        (message(0, &[0x4b; 2000]), "nested"),
         (message(0, b"\x12\x05a"), "too early"),
         (message(0, b"\x12\x01\xff"), "UTF-8"),
         (message(0, b"\x18\x01"), "wire type"),
-        (message(0, &field(4, &vec![0; 1 << 20])), "memory"),
-        (message(2, &b"\x0a\0".repeat(100_000)), "memory"),
+        (message(0, &field(4, &vec![0; 4 << 20])), "memory"),
+        (message(2, &b"\x0a\0".repeat(400_000)), "memory"),
         (message(2, &trees), "nested"),
         (message(1, &anys), "nested"),
     ] {

@@ -7,7 +7,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
 
-use super::read::Reader;
+use super::read::{Reader, Unknown};
 use crate::input::deeper;
 use crate::json::{Json, Written};
 use crate::time::{Fraction, SECOND_NANOS, Timestamp};
@@ -15,12 +15,18 @@ use crate::time::{Fraction, SECOND_NANOS, Timestamp};
 pub(super) struct Writer<'a, 'out> {
     json: &'a mut Json<'out>,
     reader: Reader,
+    /// Leaves out absent fields, which make a small record of a type with many fields too large.
+    omits_defaults: bool,
 }
 
 impl<'a, 'out> Writer<'a, 'out> {
-    pub(super) fn new(json: &'a mut Json<'out>) -> Self {
+    pub(super) fn new(json: &'a mut Json<'out>, omits_defaults: bool) -> Self {
         let reader = Reader::default();
-        Self { json, reader }
+        Self {
+            json,
+            reader,
+            omits_defaults,
+        }
     }
 
     pub(super) fn encoded(&mut self, of: MessageDescriptor, bytes: &[u8], depth: usize) -> Written {
@@ -36,12 +42,41 @@ impl<'a, 'out> Writer<'a, 'out> {
         self.json.raw("{")?;
         let declared = of.descriptor_proto().field.iter();
         for field in declared.filter_map(|it| of.get_field(it.number().cast_unsigned())) {
-            if !field.supports_presence() || message.has_field(&field) {
+            if !(field.supports_presence() || self.omits_defaults) || message.has_field(&field) {
                 self.json.key(field.name())?;
                 self.value(&message.get_field(&field), &field.kind(), depth)?;
             }
         }
+        for (extension, value) in message.extensions() {
+            self.json.key(&format!("[{}]", extension.full_name()))?;
+            self.value(value, &extension.kind(), depth)?;
+        }
+        self.unknown_fields(message)?;
         self.json.raw("}")
+    }
+
+    /// Writes the fields that the schema lacks under their numbers, each as an array of its values.
+    fn unknown_fields(&mut self, message: &DynamicMessage) -> Written {
+        let mut number = None;
+        // The library returns them in the order of their numbers.
+        for field in message.unknown_fields() {
+            if number != Some(field.number()) {
+                self.json.raw(if number.is_some() { "]" } else { "" })?;
+                self.json.key(&number.insert(field.number()).to_string())?;
+                self.json.raw("[")?;
+            }
+            self.json.item()?;
+            let mut encoded = Vec::new();
+            field.encode(&mut encoded);
+            match Unknown::from_encoded(&encoded)? {
+                Unknown::Number(value) => self.json.value(&value)?,
+                Unknown::Bytes(bytes) => match str::from_utf8(bytes) {
+                    Ok(text) if !text.contains(char::is_control) => self.json.value(text)?,
+                    _ => self.json.bytes(bytes)?,
+                },
+            }
+        }
+        self.json.raw(if number.is_some() { "]" } else { "" })
     }
 
     /// Returns `None`, having written nothing, if the message is to be shown by its fields.
@@ -56,6 +91,11 @@ impl<'a, 'out> Writer<'a, 'out> {
         if of.full_name() == "confluent.type.Decimal" {
             let scale = get(3)?.as_i32()?;
             return Some(self.json.decimal(get(1)?.as_bytes()?, scale.into()));
+        }
+        // Kafka Connect's converter puts Debezium's decimal into the table's own schema.
+        if of.name() == "VariableScaleDecimal" && of.fields().len() == 2 {
+            let scale = get(1)?.as_i32()?;
+            return Some(self.json.decimal(get(2)?.as_bytes()?, scale.into()));
         }
         Some(match of.full_name().strip_prefix("google.protobuf.")? {
             "Timestamp" => {

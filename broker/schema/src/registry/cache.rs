@@ -59,7 +59,12 @@ impl Cache {
         now: Instant,
     ) -> Option<Result<Arc<Schema>, SchemaError>> {
         let expired = match self.schemas.get(&wanted.id) {
-            Some(it) if now < it.at + SCHEMA_LIFETIME => return Some(Ok(Arc::clone(&it.schema))),
+            Some(it)
+                if now < it.at + SCHEMA_LIFETIME
+                    && (it.schema.subjects.is_some() || !wanted.is_ambiguous) =>
+            {
+                return Some(Ok(Arc::clone(&it.schema)));
+            }
             entry => entry.map(|it| Arc::clone(&it.schema)),
         };
         while self
@@ -143,6 +148,7 @@ mod tests {
             let wanted = SchemaRef {
                 id: SchemaId::Number(id),
                 is_doubtful: false,
+                is_ambiguous: false,
             };
             assert_eq!(
                 cache.get(wanted, now).is_none(),

@@ -9,9 +9,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use kuorum_metadata::config_def::{RegistryLogin, RegistryOptions};
 use kuorum_transport::tls::{self, Connector};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{StatusCode, Url, redirect};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::SchemaError;
 use crate::framing::SchemaId;
@@ -21,6 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// For the responses about one schema and its references together.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_REFERENCES: usize = 100;
+/// Servers give other characters, such as `;` and `+`, a meaning in paths.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const MEDIA_TYPES: &str = "application/vnd.schemaregistry.v1+json, application/json";
 
 #[derive(Debug)]
@@ -89,7 +93,7 @@ impl Client {
             SchemaId::Guid(guid) => ("guids", guid.to_string()),
         };
         let mut bytes_left = MAX_BYTES;
-        let root = self
+        let root: Option<Registered> = self
             .get(id, &["schemas", kind, &key], None, &mut bytes_left)
             .await?;
         let unknown = || SchemaError::Unknown(format!("the schema registry does not know {id}"));
@@ -106,6 +110,19 @@ impl Client {
             text,
             references,
         })
+    }
+
+    /// Returns the subjects that have a schema, or none if the registry does not say.
+    pub(super) async fn subjects(&mut self, id: SchemaId) -> Vec<String> {
+        let SchemaId::Number(number) = id else {
+            return Vec::new();
+        };
+        let (number, mut bytes_left) = (number.to_string(), MAX_BYTES);
+        let path = ["schemas", "ids", &number, "subjects"];
+        let subjects = self
+            .get(id, &path, Some("deleted=true"), &mut bytes_left)
+            .await;
+        subjects.ok().flatten().unwrap_or_default()
     }
 
     /// Fetches each name once, depth first, so that a schema follows those that it refers to.
@@ -144,7 +161,7 @@ impl Client {
             let version = version.to_string();
             let path = ["subjects", &subject, "versions", &version];
             // Records outlive the versions that they were written with.
-            let found = self
+            let found: Option<Registered> = self
                 .get(id, &path, Some("deleted=true"), &mut bytes_left)
                 .await?;
             let found = found.ok_or_else(|| {
@@ -160,19 +177,27 @@ impl Client {
     }
 
     /// Asks each URL in turn until one is available.
-    async fn get(
+    async fn get<T: DeserializeOwned>(
         &mut self,
         id: SchemaId,
         path: &[&str],
         query: Option<&str>,
         bytes_left: &mut usize,
-    ) -> Result<Option<Registered>, SchemaError> {
+    ) -> Result<Option<T>, SchemaError> {
+        if let Some(name) = path.iter().find(|name| matches!(**name, "." | "..")) {
+            return Err(invalid(
+                id,
+                &format!("no URL can name the subject {name:?}"),
+            ));
+        }
+        let path = String::from_iter(
+            path.iter()
+                .map(|name| format!("/{}", utf8_percent_encode(name, RESERVED))),
+        );
         let mut failure = unavailable("has no URL");
         for _ in 0..self.urls.len() {
             let mut url = self.urls[0].clone();
-            if let Ok(mut segments) = url.path_segments_mut() {
-                segments.pop_if_empty().extend(path);
-            }
+            url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
             url.set_query(query);
             match self.request(id, url, bytes_left).await {
                 Err(error @ SchemaError::Unavailable(_)) => failure = error,
@@ -183,12 +208,12 @@ impl Client {
         Err(failure)
     }
 
-    async fn request(
+    async fn request<T: DeserializeOwned>(
         &self,
         id: SchemaId,
         url: Url,
         bytes_left: &mut usize,
-    ) -> Result<Option<Registered>, SchemaError> {
+    ) -> Result<Option<T>, SchemaError> {
         let mut response = self.http.get(url).send().await.map_err(not_reached)?;
         match response.status() {
             StatusCode::OK => {}

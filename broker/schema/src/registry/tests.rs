@@ -34,8 +34,9 @@ fn answer(path: &str) -> (u16, String) {
         "1" | "/api/schemas/guids/01010101-0101-0101-0101-010101010101" => {
             schema(None, r#""int""#, &[])
         }
-        "2" => schema(None, r#""R""#, &["a/r", "e"]),
-        "a%2Fr" => schema(
+        "1/subjects?deleted=true" => (200, r#"["orders-key"]"#.to_owned()),
+        "2" => schema(None, r#""R""#, &["a/r;+%\t", "e"]),
+        "a%2Fr%3B%2B%25%09" => schema(
             None,
             r#"{"type": "record", "name": "R", "fields": [{"name": "e", "type": "E"}]}"#,
             &["e"],
@@ -114,6 +115,25 @@ fn reference(bytes: &[u8], header: Option<&[u8]>) -> SchemaRef {
 
 fn id(id: u64) -> SchemaRef {
     reference(&id.to_be_bytes()[3..], None)
+}
+
+#[tokio::test]
+async fn bytes_that_could_be_a_long_need_a_schema_of_their_own_topic() {
+    let registry = client(&serve(None).await.0, &[]);
+    let long = reference(&30_459_774_i64.to_be_bytes(), None);
+    for (wanted, topic, is_key, expected) in [
+        (id(1), "other", true, true),
+        (long, "other", true, false),
+        (long, "orders", false, false),
+        (long, "orders", true, true),
+    ] {
+        let schema = registry.schema(wanted).await.unwrap();
+        assert_eq!(
+            schema.confirm(wanted, topic, is_key).is_ok(),
+            expected,
+            "{topic} {is_key}"
+        );
+    }
 }
 
 #[tokio::test]
