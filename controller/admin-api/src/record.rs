@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::EventOrder;
+use crate::{DataFormat, EventOrder};
 
 /// Selects the records to read. The default is the newest records of all partitions, merged by
 /// timestamp.
@@ -30,14 +30,14 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub timestamp: Option<i64>,
-    /// Only records with exactly this key, as it is stored or decoded.
+    /// Only records with exactly this key, as it is stored or decoded, or as an int, a long or a UUID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Only records whose key is exactly these hex-encoded bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
     /// Only records with this text in the key or value, as stored or decoded, or in a header's name
-    /// or value. ASCII case is ignored. At most 1,024 bytes.
+    /// or value. Case and JSON's escapes are ignored. At most 1,024 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<String>,
     /// Like `search`, but for exactly these hex-encoded bytes.
@@ -56,6 +56,29 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub order: Option<EventOrder>,
+    /// How to read keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub key_format: Option<DataFormat>,
+    /// How to read values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub value_format: Option<DataFormat>,
+}
+
+/// How to read one record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RecordFormats {
+    /// How to read keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub key_format: Option<DataFormat>,
+    /// How to read values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub value_format: Option<DataFormat>,
 }
 
 /// A page of records. Each request scans only a limited part of the log, so even a short or empty
@@ -147,7 +170,11 @@ pub struct RecordData {
     /// The data, decoded with its schema from the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decoded: Option<DecodedData>,
-    /// Why data that seems to name a schema was not decoded.
+    /// The data in the requested format, if that is `text`, `int`, `long` or `uuid`. In lists, up to
+    /// 4,096 bytes of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub formatted: Option<String>,
+    /// Why data that seems to name a schema was not decoded, or is not in the requested format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decode_error: Option<String>,
 }

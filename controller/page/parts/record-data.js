@@ -1,10 +1,11 @@
 // A record's key, value and headers: decoded, as text, or in hex beside text.
 
-import { path } from '../lib/api.js'
+import { path, queryString } from '../lib/api.js'
 import { bytesOf, hexDump, hexOf, utf8 } from '../lib/bytes.js'
 import { h } from '../lib/dom.js'
 import { bytes, clipped, counted, sentence } from '../lib/format.js'
 import { indented } from '../lib/json.js'
+import { chosen } from '../lib/route.js'
 import { copy, download } from './export.js'
 import { badge, notice } from './panel.js'
 
@@ -25,9 +26,11 @@ export const FORMATS = { avro: 'Avro', protobuf: 'Protobuf', json_schema: 'JSON 
  * @property {boolean} [inHex]
  */
 
+export const chosenFormats = () => ({ key_format: chosen('key_format'), value_format: chosen('value_format') })
+
 /** @param {string} topic @param {{partition: unknown, offset?: unknown}} record */
 export const recordLink = (topic, { partition, offset }) =>
-  path`#/topics/${topic}/partitions/${partition}/records/${offset}`
+  path`#/topics/${topic}/partitions/${partition}/records/${offset}` + queryString(chosenFormats())
 
 /** @param {Api.TopicRecord} record */
 export const transactionBadge = ({ transaction }) =>
@@ -44,6 +47,7 @@ export const absent = data => h('i.quiet', data ? 'empty' : 'null')
 function contents(data, inHex) {
   const raw = bytesOf(data)
   if (data.decoded && !inHex) return { raw, text: data.decoded.json, isPartial: Boolean(data.decoded.truncated) }
+  if (data.formatted != null && !inHex) return { raw, text: data.formatted, isPartial: raw.length < data.size }
   return { raw, text: inHex || data.text == null ? null : utf8(raw), isPartial: raw.length < data.size }
 }
 

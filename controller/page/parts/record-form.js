@@ -5,6 +5,7 @@ import { h } from '../lib/dom.js'
 import { clock, day } from '../lib/format.js'
 import { chosen, chosenNumber } from '../lib/route.js'
 import { field, selectField, valuesOf } from './fields.js'
+import { chosenFormats } from './record-data.js'
 
 /** @type {[string, string][]} */
 const MATCHES = [
@@ -17,20 +18,40 @@ const MATCH_NAMES = MATCHES.map(([name]) => name)
 /** A live tail has none of these. */
 const POSITIONS = ['from_timestamp', 'to_timestamp', 'timestamp', 'offset', 'order', 'page_token']
 
+/** @type {[string, string][]} */
+const DATA_FORMATS = [
+  ['', 'Automatic'],
+  ['text', 'Text'],
+  ['int', 'Int'],
+  ['long', 'Long'],
+  ['uuid', 'UUID'],
+  ['hex', 'Hex'],
+  ['registry', 'Registry'],
+]
+
 export const chosenMatch = () => MATCH_NAMES.find(chosen)
 
 export const isOldestFirst = () => (chosen('order') ? chosen('order') === 'asc' : ['offset', 'timestamp'].some(chosen))
 
 /** @param {boolean} isTail */
-export const chosenQuery = isTail =>
-  Object.fromEntries([...MATCH_NAMES, 'partition', ...(isTail ? [] : POSITIONS)].map(name => [name, chosen(name)]))
+export const chosenQuery = isTail => ({
+  ...Object.fromEntries([...MATCH_NAMES, 'partition', ...(isTail ? [] : POSITIONS)].map(name => [name, chosen(name)])),
+  ...chosenFormats(),
+})
 
 /** @param {string} label @param {string} name @param {number?} at */
 const timeField = (label, name, at) =>
   field(label, name, { type: 'datetime-local', step: 1, value: at === null ? '' : `${day(at)}T${clock(at)}` })
 
+/** @param {string} label @param {string} name */
+const formatField = (label, name) =>
+  selectField(label, name, DATA_FORMATS, {
+    value: chosen(name),
+    onchange: (/** @type {Event} */ { target }) => /** @type {HTMLSelectElement} */ (target).form?.requestSubmit(),
+  })
+
 /** @param {Record<string, string>} values */
-const queryOf = ({ text, match, from, to, partition, offset, order }) => ({
+const queryOf = ({ text, match, from, to, partition, offset, order, key_format, value_format }) => ({
   [match]: match === 'key' ? text : match === 'search' ? text.trim() : plainHex(text),
   partition,
   from_timestamp: from && new Date(from).getTime(),
@@ -39,6 +60,8 @@ const queryOf = ({ text, match, from, to, partition, offset, order }) => ({
   offset,
   order: offset || order === 'asc' ? order : null,
   tail: chosen('tail'),
+  key_format,
+  value_format,
 })
 
 /**
@@ -84,6 +107,8 @@ export function recordForm(submit) {
           { value: isOldestFirst() ? 'asc' : 'desc' },
         ),
       ],
+      formatField('Keys as', 'key_format'),
+      formatField('Values as', 'value_format'),
     ),
   )
 }

@@ -23,6 +23,7 @@ function line(data) {
   if (data?.decoded)
     return [badge(null, FORMATS[data.decoded.format]), h('code', clipped(data.decoded.json, LINE_CHARACTERS))]
   if (!data?.size) return absent(data)
+  if (data.formatted != null) return h('code', clipped(data.formatted, LINE_CHARACTERS))
   const warning = data.decode_error && badge('warn', 'Not decoded')
   if (data.text != null) return [warning, h('code', clipped(data.text, LINE_CHARACTERS))]
   const raw = bytesOf(data).subarray(0, LINE_CHARACTERS)

@@ -11,16 +11,14 @@ import { toggle } from '../parts/fields.js'
 import { icon } from '../parts/icons.js'
 import { card, facts, heading, loaded } from '../parts/panel.js'
 import { resend } from '../parts/produce.js'
-import { bytesPerLine, recordData, transactionBadge } from '../parts/record-data.js'
+import { bytesPerLine, chosenFormats, recordData, transactionBadge } from '../parts/record-data.js'
 import { copyPermalink } from '../parts/shell.js'
 
 /** @param {string} topic @param {string} partition @param {string} offset */
 export default function record(topic, partition, offset) {
+  const route = path`/topics/${topic}/partitions/${partition}/records/${offset}`
   /** @type {import('../lib/source.js').Source<Api.TopicRecord>} */
-  const whole = watch(() => get(path`/topics/${topic}/partitions/${partition}/records/${offset}`), {
-    everyMs: Infinity,
-    onEvents: false,
-  })
+  const whole = watch(() => get(route, chosenFormats()), { everyMs: Infinity, onEvents: false })
   const [list, file] = [path`/topics/${topic}/records`, `${topic}-${partition}-${offset}`]
   const contents = remembered(() => whole.data && recordData(whole.data, { file, inHex: Boolean(chosen('hex')) }))
   /** @type {import('../lib/dom.js').Child} */
@@ -34,7 +32,7 @@ export default function record(topic, partition, offset) {
 
   /** @param {Api.TopicRecord} record */
   const actions = record => [
-    h('a.button', { href: link(list, { partition, offset }) }, 'Records from here'),
+    h('a.button', { href: link(list, { partition, offset, ...chosenFormats() }) }, 'Records from here'),
     h('button', { onclick: copyPermalink }, icon('link'), 'Permalink'),
     h(
       'button',

@@ -20,6 +20,7 @@ use super::stored;
 use super::view::{self, Detail};
 
 const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit::bytes(64 * 1024 * 1024);
+const MAX_PAUSED_BYTES: usize = 8 * 1024 * 1024;
 /// A batch with more records is examined in parts, to bound the memory for its list of records.
 const PART_RECORDS: i32 = 256 * 1024;
 
@@ -70,6 +71,8 @@ pub(super) struct Examiner {
     detail: Detail,
     matcher: Matcher,
     budget: Budget,
+    /// The current batch, kept while it waits for a schema: its offset, its payload, and whether that has a hit.
+    paused: Option<(Offset, Bytes, bool)>,
     found: ScannedPartition<TopicRecord>,
 }
 
@@ -89,6 +92,7 @@ impl Examiner {
             detail,
             matcher: Matcher::new(request),
             budget,
+            paused: None,
             found: ScannedPartition {
                 partition,
                 ..ScannedPartition::default()
@@ -143,6 +147,11 @@ impl Examiner {
         });
         self.budget.worker_time = deadline.saturating_duration_since(Instant::now());
         self.decoder.release();
+        self.matcher.release();
+        // Many partitions can wait for schemas at once, so only a batch of ordinary size is kept.
+        let waits = matches!(result, Err(Stop::Needs(_)));
+        self.paused
+            .take_if(|(_, payload, _)| !waits || payload.len() > MAX_PAUSED_BYTES);
         result
     }
 
@@ -166,13 +175,19 @@ impl Examiner {
         deadline: Instant,
     ) -> Result<(), Stop> {
         let began = Instant::now();
-        let payload = match batch.compression() {
-            Codec::None => Some(chunk.batches.slice_ref(batch.payload())),
-            codec => decompress(codec, batch.payload(), DECOMPRESS_LIMIT).ok(),
+        let paused = self
+            .paused
+            .take()
+            .filter(|(offset, ..)| *offset == batch.base_offset());
+        let payload = match (&paused, batch.compression()) {
+            (Some((_, payload, _)), _) => Some(payload.clone()),
+            (None, Codec::None) => Some(chunk.batches.slice_ref(batch.payload())),
+            (None, codec) => decompress(codec, batch.payload(), DECOMPRESS_LIMIT).ok(),
         };
-        let payload = payload.as_deref();
-        let records = payload.and_then(|it| stored::records(batch, it, part));
-        let Some((payload, mut records)) = payload.zip(records) else {
+        let records = payload
+            .as_ref()
+            .and_then(|it| stored::records(batch, it, part));
+        let Some((payload, mut records)) = payload.as_ref().zip(records) else {
             self.found.skipped_batches += 1;
             self.pass(batch.base_offset()..batch.next_offset());
             return Ok(());
@@ -180,7 +195,8 @@ impl Examiner {
         if self.newest_first {
             records.reverse();
         }
-        let has_hit = self.matcher.has_hit(payload);
+        let has_hit = paused.map_or_else(|| self.matcher.has_hit(payload), |(.., has_hit)| has_hit);
+        self.paused = Some((batch.base_offset(), payload.clone(), has_hit));
         // Stopping inside a batch repeats the work above, so that may be only a third of the whole.
         let deadline = deadline.max(began + 3 * began.elapsed());
         for record in &records {

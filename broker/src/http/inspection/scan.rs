@@ -69,7 +69,7 @@ impl Scanner {
         services: &BrokerServices,
         request: &RecordScan,
     ) -> Vec<ScannedPartition<TopicRecord>> {
-        let scan = &Scan::new(self, request, Detail::Preview);
+        let scan = &Scan::new(self, request, Detail::Preview).in_topic(services);
         let one = |at: usize| async move {
             let (index, position) = request.partitions[at];
             scan.partition(services, index, position).await
@@ -88,9 +88,10 @@ impl Scanner {
         let request = RecordScan {
             topic_id: wanted.topic_id,
             limit: 1,
+            formats: wanted.formats,
             ..RecordScan::default()
         };
-        let scan = Scan::new(self, &request, Detail::Whole);
+        let scan = Scan::new(self, &request, Detail::Whole).in_topic(services);
         let found = scan.partition(services, wanted.partition, Some(wanted.offset));
         only_record(Box::pin(found).await, wanted.offset)
     }
@@ -133,6 +134,7 @@ fn only_record(
 /// One request.
 struct Scan<'a> {
     request: &'a RecordScan,
+    topic: String,
     detail: Detail,
     worker: &'a Worker,
     pacer: &'a Pacer,
@@ -150,6 +152,7 @@ impl<'a> Scan<'a> {
         let (shares, now) = (request.partitions.len().max(1), Instant::now());
         Self {
             request,
+            topic: String::new(),
             detail,
             worker: &scanner.worker,
             pacer: &scanner.pacer,
@@ -164,6 +167,13 @@ impl<'a> Scan<'a> {
             deadline: now + ARCHIVE_TIMEOUT,
             has_progress: AtomicBool::new(false),
         }
+    }
+
+    fn in_topic(mut self, services: &BrokerServices) -> Self {
+        if let Some(topic) = services.metadata.image().topic_by_id(self.request.topic_id) {
+            self.topic.clone_from(&topic.name);
+        }
+        self
     }
 
     async fn partition(
@@ -243,7 +253,10 @@ impl<'a> Scan<'a> {
         local_start: Offset,
         mut read: impl FnMut(Offset, usize) -> F,
     ) -> Option<ScannedPartition<TopicRecord>> {
-        let (request, decoder) = (self.request, self.schemas.decoder());
+        let (request, decoder) = (
+            self.request,
+            self.schemas.decoder(&self.topic, &self.request.formats),
+        );
         let examiner = Examiner::new(
             request,
             index,

@@ -4,11 +4,14 @@
 //! that on the runtime.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kuorum_admin_api::DataFormat;
+use kuorum_metadata::rpc::inspection::FormatNames;
 use kuorum_schema::{Payload, Registry, Schema, SchemaRef, schema_ref};
 use tokio::time::{Instant, timeout_at};
 
@@ -23,8 +26,10 @@ const MAX_LOOKUPS: usize = 256;
 const MAX_FAILED_LOOKUPS: usize = 16;
 
 const NO_REGISTRY: &str = "it seems to have a schema id, but schema.registry.url is not set";
+const NO_SCHEMA_ID: &str = "it has no schema id";
 const TOO_SLOW: &str = "the schema registry did not answer in time";
-const TOO_MANY: &str = "the records name too many schemas; they may be other binary data";
+const TOO_MANY: &str =
+    "the records name too many schemas; if they are other binary data, choose its format";
 
 /// A schema, or why there is none.
 type Lookup = Result<Arc<Schema>, String>;
@@ -50,9 +55,11 @@ impl<'a> SchemaSource<'a> {
         }
     }
 
-    pub(super) fn decoder(&self) -> Decoder {
+    pub(super) fn decoder(&self, topic: &str, formats: &FormatNames) -> Decoder {
         Decoder {
-            has_registry: self.registry.is_some(),
+            registry: self.registry.cloned(),
+            topic: topic.to_owned(),
+            formats: [&formats.value, &formats.key].map(|name| name.as_ref()?.parse().ok()),
             ..Decoder::default()
         }
     }
@@ -90,13 +97,20 @@ pub(super) enum Decoded<'a> {
         id: SchemaRef,
         schema: &'a Schema,
         payload: Payload<'a>,
+        /// Why the JSON is only a guess. It is searched, but not shown.
+        doubt: Option<&'static str>,
     },
+    /// The data in the format that the user chose.
+    Formatted(String),
     Failed(&'a str),
 }
 
 #[derive(Default)]
 pub(super) struct Decoder {
-    has_registry: bool,
+    registry: Option<Result<Registry, String>>,
+    topic: String,
+    /// For values and for keys.
+    formats: [Option<DataFormat>; 2],
     /// For values and for keys, so that binary keys cannot use up the values' lookups.
     lookups: [Lookups; 2],
     json: Vec<u8>,
@@ -112,9 +126,17 @@ struct Lookups {
 
 impl Decoder {
     pub(super) fn add(&mut self, missing: MissingSchema, lookup: Lookup) {
+        let lookup = lookup.map_err(|reason| match missing.id.is_ambiguous() {
+            true => format!("{reason}; if it is a long or a UUID, choose that format"),
+            false => reason,
+        });
         let lookups = &mut self.lookups[usize::from(missing.is_key)];
         lookups.failed += usize::from(lookup.is_err());
         lookups.results.insert(missing.id, lookup);
+    }
+
+    pub(super) fn format(&self, is_key: bool) -> Option<DataFormat> {
+        self.formats[usize::from(is_key)]
     }
 
     /// Whether anything was decoded since the last call. Other records are too quick to time.
@@ -138,37 +160,68 @@ impl Decoder {
         } else {
             record.raw.value
         };
-        let Some((id, payload)) = bytes.and_then(|it| schema_ref(it, is_key, record.raw.headers()))
-        else {
+        let (Some(bytes), format) = (bytes, self.format(is_key)) else {
             return Ok(Decoded::Plain);
         };
-        if !self.has_registry {
-            // Such a key is more often an integer.
-            return Ok(if is_key {
+        if let Some(rendered) = format.and_then(|format| format.render(bytes)) {
+            self.has_worked = true;
+            return Ok(rendered.map_or_else(
+                |reason| {
+                    self.error = reason;
+                    Decoded::Failed(&self.error)
+                },
+                Decoded::Formatted,
+            ));
+        }
+        let Some((id, payload)) = schema_ref(bytes, is_key, record.raw.headers()) else {
+            return Ok(format.map_or(Decoded::Plain, |_| Decoded::Failed(NO_SCHEMA_ID)));
+        };
+        let Some(registry) = &self.registry else {
+            // Such a key is more often an integer, and what seems to be a GUID other binary data.
+            let is_unlikely =
+                format.is_none() && (is_key || (id.id().is_none() && bytes.starts_with(&[1])));
+            return Ok(if is_unlikely {
                 Decoded::Plain
             } else {
                 Decoded::Failed(NO_REGISTRY)
             });
-        }
-        let Lookups { results, failed } = &self.lookups[usize::from(is_key)];
-        let schema = match results.get(&id) {
-            Some(Ok(schema)) => schema,
-            Some(Err(reason)) => return Ok(Decoded::Failed(reason)),
-            None if results.len() >= MAX_LOOKUPS || *failed >= MAX_FAILED_LOOKUPS => {
-                return Ok(Decoded::Failed(TOO_MANY));
-            }
-            None => return Err(MissingSchema { id, is_key }),
+        };
+        let Lookups { results, failed } = &mut self.lookups[usize::from(is_key)];
+        let may_fetch = results.len() < MAX_LOOKUPS && *failed < MAX_FAILED_LOOKUPS;
+        let lookup = match results.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => match registry
+                .as_ref()
+                .ok()
+                .and_then(|registry| registry.cached(id))
+            {
+                // A cached schema costs no request, so the limits do not apply to it.
+                Some(Ok(schema)) => place.insert(Ok(schema)),
+                _ if may_fetch => return Err(MissingSchema { id, is_key }),
+                _ => return Ok(Decoded::Failed(TOO_MANY)),
+            },
+        };
+        let schema = match &*lookup {
+            Ok(schema) => schema,
+            Err(reason) => return Ok(Decoded::Failed(reason)),
         };
         self.has_worked = true;
         self.json.clear();
         let result = catch_unwind(AssertUnwindSafe(|| schema.decode(payload, &mut self.json)));
+        let doubt = schema
+            .confirm(id, &self.topic, is_key)
+            .err()
+            .filter(|_| format.is_none());
         Ok(match result {
             Ok(Ok(())) => Decoded::Json {
                 json: &self.json,
                 id,
                 schema,
                 payload,
+                doubt,
             },
+            // Neither the data nor the registry says that it has this schema.
+            Ok(Err(_)) if doubt.is_some() => Decoded::Plain,
             Ok(Err(error)) => {
                 self.error = error.to_string();
                 Decoded::Failed(&self.error)

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a record's preview has a bounded size, however large the record is.
 
-use std::fmt::Write;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kuorum_admin_api::{DecodedData, RecordData, RecordHeader, SchemaFormat, TopicRecord};
+use kuorum_admin_api::{
+    DataFormat, DecodedData, RecordData, RecordHeader, SchemaFormat, TopicRecord,
+};
 use kuorum_schema::Format;
 
 use super::schemas::{Decoded, Decoder, MissingSchema};
@@ -42,8 +42,8 @@ pub(super) fn record(
     Ok(TopicRecord {
         offset: record.offset.0,
         timestamp: record.timestamp.0,
-        key: key_or_value(record.raw.key, &decoder.decode(record, true)?, detail),
-        value: key_or_value(record.raw.value, &decoder.decode(record, false)?, detail),
+        key: key_or_value(record, true, detail, decoder)?,
+        value: key_or_value(record, false, detail, decoder)?,
         headers: headers
             .map(|(name, value)| header(name, value, detail))
             .collect(),
@@ -56,7 +56,7 @@ pub(super) fn record(
 pub(super) fn size(record: &TopicRecord) -> usize {
     let size = |data: &RecordData| {
         let json = data.decoded.as_ref().map_or(0, |it| it.json.len());
-        let texts = [&data.text, &data.hex, &data.decode_error];
+        let texts = [&data.text, &data.hex, &data.formatted, &data.decode_error];
         json + texts.into_iter().flatten().map(String::len).sum::<usize>()
     };
     let headers = record
@@ -81,22 +81,48 @@ fn header(name: &[u8], value: Option<&[u8]>, detail: Detail) -> RecordHeader {
     }
 }
 
-fn key_or_value(bytes: Option<&[u8]>, decoded: &Decoded<'_>, detail: Detail) -> Option<RecordData> {
-    let mut data = raw(bytes?, MAX_TEXT_BYTES, detail);
-    match *decoded {
+fn key_or_value(
+    record: &StoredRecord<'_>,
+    is_key: bool,
+    detail: Detail,
+    decoder: &mut Decoder,
+) -> Result<Option<RecordData>, MissingSchema> {
+    let Some(bytes) = (if is_key {
+        record.raw.key
+    } else {
+        record.raw.value
+    }) else {
+        return Ok(None);
+    };
+    let mut data = raw(bytes, MAX_TEXT_BYTES, detail);
+    if decoder.format(is_key) == Some(DataFormat::Hex) {
+        return Ok(Some(RecordData {
+            base64: data.base64,
+            ..in_hex(bytes, MAX_TEXT_BYTES)
+        }));
+    }
+    let max_bytes = match detail {
+        Detail::Preview => MAX_TEXT_BYTES,
+        Detail::Whole => usize::MAX,
+    };
+    match decoder.decode(record, is_key)? {
         Decoded::Plain => {}
-        Decoded::Failed(reason) => data.decode_error = Some(prefix(reason, MAX_LABEL_BYTES)),
+        Decoded::Failed(reason)
+        | Decoded::Json {
+            doubt: Some(reason),
+            ..
+        } => {
+            data.decode_error = Some(prefix(reason, MAX_LABEL_BYTES));
+        }
+        Decoded::Formatted(text) => data.formatted = Some(prefix(&text, max_bytes)),
         Decoded::Json {
             json,
             id,
             schema,
             payload,
+            doubt: None,
         } => {
             let json = String::from_utf8_lossy(json);
-            let max_bytes = match detail {
-                Detail::Preview => MAX_TEXT_BYTES,
-                Detail::Whole => json.len(),
-            };
             data.decoded = Some(DecodedData {
                 format: match schema.format() {
                     Format::Avro => SchemaFormat::Avro,
@@ -110,7 +136,7 @@ fn key_or_value(bytes: Option<&[u8]>, decoded: &Decoded<'_>, detail: Detail) -> 
             });
         }
     }
-    Some(data)
+    Ok(Some(data))
 }
 
 fn prefix(text: &str, max_bytes: usize) -> String {
@@ -125,18 +151,22 @@ fn raw(bytes: &[u8], max_bytes: usize, detail: Detail) -> RecordData {
 }
 
 fn preview(bytes: &[u8], max_bytes: usize) -> RecordData {
-    let text = printable(bytes, max_bytes);
-    let shown = text.map_or(bytes.len().min(max_bytes).min(MAX_BINARY_BYTES), str::len);
-    let hex = text.is_none().then(|| {
-        bytes[..shown].iter().fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
-    });
+    let Some(text) = printable(bytes, max_bytes) else {
+        return in_hex(bytes, max_bytes);
+    };
     RecordData {
         size: bytes.len(),
-        text: text.map(str::to_owned),
-        hex,
+        text: Some(text.to_owned()),
+        truncated: text.len() < bytes.len(),
+        ..RecordData::default()
+    }
+}
+
+fn in_hex(bytes: &[u8], max_bytes: usize) -> RecordData {
+    let shown = bytes.len().min(max_bytes).min(MAX_BINARY_BYTES);
+    RecordData {
+        size: bytes.len(),
+        hex: Some(DataFormat::hex(&bytes[..shown])),
         truncated: shown < bytes.len(),
         ..RecordData::default()
     }

@@ -10,8 +10,13 @@ use axum::extract::State;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kuorum_admin_api::{EventOrder, PageQuery, RecordQuery, TopicRecord, TopicRecords, moment};
-use kuorum_metadata::rpc::inspection::{ReadRecord, RecordFilter, RecordScan, ScannedPartition};
+use kuorum_admin_api::{
+    DataFormat, EventOrder, PageQuery, RecordFormats, RecordQuery, TopicRecord, TopicRecords,
+    moment,
+};
+use kuorum_metadata::rpc::inspection::{
+    FormatNames, ReadRecord, RecordFilter, RecordScan, ScannedPartition,
+};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp};
 use ring::digest::{SHA256, digest};
@@ -114,12 +119,14 @@ pub(crate) async fn list(
 
 /// Reads one whole record, with all its headers and bytes.
 #[utoipa::path(get, operation_id = "getRecord", tag = "records", path = "/api/v1/topics/{topic}/partitions/{partition}/records/{offset}",
-    params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path)), responses((status = 200, body = TopicRecord)))]
+    params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), RecordFormats),
+    responses((status = 200, body = TopicRecord)))]
 pub(crate) async fn get(
     State(admin): State<Admin>,
     Path((name, partition, offset)): Path<(String, PartitionIndex, i64)>,
+    Query(formats): Query<RecordFormats>,
 ) -> Result<Response, ApiError> {
-    let record = whole_record(&admin, &name, partition, offset).await?;
+    let record = whole_record(&admin, &name, partition, offset, formats).await?;
     Ok(Json(record).into_large_response().await)
 }
 
@@ -129,11 +136,13 @@ pub(super) async fn whole_record(
     name: &str,
     partition: PartitionIndex,
     offset: i64,
+    formats: RecordFormats,
 ) -> Result<TopicRecord, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(name).ok_or_else(|| unknown(&image, name))?;
     chosen_partitions(topic, Some(partition))?;
     let wanted = ReadRecord {
+        formats: format_names(formats.key_format, formats.value_format),
         topic_id: topic.id,
         partition,
         offset: Offset(offset),
@@ -155,6 +164,7 @@ fn list_names(query: &RecordQuery, scan: &RecordScan) -> (String, String) {
         &scan.key,
         scan.key_is_text,
         &scan.filter,
+        &scan.formats,
     );
     let filters = serde_json::to_vec(&filters).expect("filters serialize to JSON");
     let hash = STANDARD.encode(&digest(&SHA256, &filters).as_ref()[..12]);
@@ -256,6 +266,7 @@ fn check(query: &RecordQuery, partitions: usize) -> Result<(usize, RecordScan), 
             .map_or(start.is_none(), |order| order == EventOrder::Desc),
         key,
         key_is_text: query.key.is_some(),
+        formats: format_names(query.key_format, query.value_format),
         filter: RecordFilter {
             search: search.filter(|it| !it.is_empty()),
             ignores_case: query.search.is_some(),
@@ -265,6 +276,11 @@ fn check(query: &RecordQuery, partitions: usize) -> Result<(usize, RecordScan), 
         ..RecordScan::default()
     };
     Ok((page_size, scan))
+}
+
+fn format_names(key: Option<DataFormat>, value: Option<DataFormat>) -> FormatNames {
+    let [key, value] = [key, value].map(|format| format.map(|format| format.to_string()));
+    FormatNames { key, value }
 }
 
 pub(super) fn from_hex(hex: &str) -> Option<Vec<u8>> {

@@ -49,6 +49,16 @@ pub struct RecordScan {
     /// Older brokers ignore this. Their answers have no [`ScannedPartition::bounds`].
     #[serde(default)]
     pub filter: RecordFilter,
+    #[serde(default)]
+    pub formats: FormatNames,
+}
+
+/// The admin API's names of the formats in which to read keys and values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FormatNames {
+    pub key: Option<String>,
+    pub value: Option<String>,
 }
 
 /// Conditions on a record's contents and time. The times are inclusive.
@@ -70,8 +80,10 @@ impl RecordFilter {
 }
 
 /// A request for one whole record of a partition that the broker leads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadRecord {
+    #[serde(default)]
+    pub formats: FormatNames,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub offset: Offset,
@@ -138,17 +150,20 @@ pub struct RetentionCount {
     pub total_bytes: u64,
 }
 
-/// The clients that are connected to a broker.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientsReport {
-    pub clients: Vec<ClientReport>,
+/// The clients that are connected to a broker. `U` is the admin API's `ClientUsage`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClientsReport<U> {
+    pub clients: Vec<ClientReport<U>>,
+    /// The clients whose last connection has closed recently.
+    #[serde(default = "Vec::new")]
+    pub closed: Vec<ClientReport<U>>,
     /// The number of clients left out of the report.
     pub omitted: usize,
 }
 
 /// The connections of one client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientReport {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClientReport<U> {
     pub listener: String,
     pub address: IpAddr,
     pub principal: String,
@@ -157,4 +172,6 @@ pub struct ClientReport {
     pub connections: usize,
     /// When the oldest connection was opened.
     pub since: Timestamp,
+    /// Brokers up to 0.4.0 do not count it.
+    pub usage: Option<U>,
 }

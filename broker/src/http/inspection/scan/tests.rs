@@ -4,6 +4,8 @@ use bytes::Bytes;
 use kuorum_metadata::rpc::inspection::RecordFilter;
 use kuorum_protocol::record::{BatchBuilder, BatchMut, BatchView, Codec};
 use kuorum_protocol::{ProducerEpoch, ProducerId, Sequence};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -279,5 +281,117 @@ fn an_absent_record_has_a_reason() {
         };
         let error = only_record(Some(found), Offset(offset)).unwrap_err();
         assert!(error.message.contains(reason), "{error}");
+    }
+}
+
+/// Writes `text` as a JSON string, with each character in any spelling that JSON allows.
+fn encode(text: &str, random: &mut StdRng) -> String {
+    let letters = text
+        .chars()
+        .map(|letter| match random.random_range(0..3_usize) {
+            0 => String::from_iter(
+                letter
+                    .encode_utf16(&mut [0; 2])
+                    .iter()
+                    .map(|unit| format!("\\u{unit:04X}")),
+            ),
+            1 if letter == '/' => "\\/".to_owned(),
+            _ => {
+                let quoted = serde_json::to_string(&letter).unwrap();
+                quoted[1..quoted.len() - 1].to_owned()
+            }
+        });
+    format!("{{\"a\":\"{}\"}}", String::from_iter(letters))
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_text_that_is_shown_or_encoded_in_a_record_is_found() {
+    let alphabet = Vec::from_iter("aSinu0 /\\\"&+<:\t\néÉßİıΣςЖ台😀".chars());
+    let scanner = Scanner::new(None);
+    for seed in 0..1_500 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let text = String::from_iter(
+            (0..=random.random_range(0..12_usize))
+                .map(|_| alphabet[random.random_range(0..alphabet.len())]),
+        );
+        let stored = (0..random.random_range(0..3_usize))
+            .fold(text.clone(), |inner, _| encode(&inner, random));
+        let (bytes, place) = (Some(stored.as_bytes()), random.random_range(0..3_usize));
+        let headers = [(
+            "h".to_owned(),
+            Some(Bytes::from(stored.clone())).filter(|_| place == 2),
+        )];
+        let mut builder =
+            BatchBuilder::new([Codec::None, Codec::Lz4][random.random_range(0..2_usize)]);
+        builder.append(
+            Timestamp(0),
+            bytes.filter(|_| place == 0),
+            bytes.filter(|_| place == 1),
+            &headers,
+        );
+        let log = [build(builder, 0)];
+        for source in [text, stored] {
+            let start = random.random_range(0..source.chars().count());
+            let part = String::from_iter(
+                source
+                    .chars()
+                    .skip(start)
+                    .take(1 + random.random_range(0..9_usize)),
+            );
+            for wanted in [part.to_uppercase(), part] {
+                let request = search(&wanted);
+                let found = scan_all(
+                    &Scan::new(&scanner, &request, Detail::Preview),
+                    &log,
+                    0..1,
+                    0,
+                )
+                .await;
+                assert_eq!(
+                    offsets(&found.unwrap()),
+                    [0],
+                    "seed {seed}: {wanted:?} in {source:?}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_key_is_found_by_its_number_and_shown_in_the_chosen_format() {
+    let mut builder = BatchBuilder::new(Codec::None);
+    for key in [4711_i64, 147_110] {
+        builder.append(Timestamp(0), Some(&key.to_be_bytes()), None, &[]);
+    }
+    let (log, scanner) = ([build(builder, 0)], Scanner::new(None));
+    let by_key = RecordScan {
+        key: Some("4711".into()),
+        key_is_text: true,
+        ..search("")
+    };
+    for (mut request, format, expected) in [
+        (by_key.clone(), None, vec![None]),
+        (by_key, Some("long"), vec![Some("4711")]),
+        (search("4711"), None, vec![None]),
+        (
+            search("4711"),
+            Some("long"),
+            vec![Some("4711"), Some("147110")],
+        ),
+    ] {
+        request.formats.key = format.map(str::to_owned);
+        let found = scan_all(
+            &Scan::new(&scanner, &request, Detail::Preview),
+            &log,
+            0..2,
+            0,
+        )
+        .await
+        .unwrap();
+        let shown = found
+            .records
+            .iter()
+            .map(|record| record.key.as_ref().unwrap().formatted.as_deref());
+        assert_eq!(Vec::from_iter(shown), expected, "{request:?}");
     }
 }

@@ -1,8 +1,9 @@
-//! `kuorum consume --decode`: prints keys and values as JSON, with schemas from a registry.
+//! Prints keys and values for `kuorum consume` in a chosen format, or as JSON with their schemas.
 
 use std::borrow::Cow;
 
 use clap::Args;
+use kuorum_admin_api::DataFormat;
 use kuorum_client::ConsumerRecord;
 use kuorum_metadata::config_def::{
     RawConfig, did_you_mean, file_key, resolve_providers, unknown_key,
@@ -29,6 +30,12 @@ pub(super) struct Decoding {
     /// Like --decode, with the schema registry at this URL
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
+    /// Read keys as text, int, long, uuid, hex or registry
+    #[arg(long, value_name = "FORMAT")]
+    key_format: Option<DataFormat>,
+    /// Read values as text, int, long, uuid, hex or registry
+    #[arg(long, value_name = "FORMAT")]
+    value_format: Option<DataFormat>,
     #[arg(skip)]
     settings: RawConfig,
     #[arg(skip)]
@@ -49,7 +56,8 @@ impl Decoding {
         if let Some(url) = self.schema_registry.take() {
             self.set(RegistryOptions::URL, &url)?;
         }
-        if self.decode {
+        if self.decode || [self.key_format, self.value_format].contains(&Some(DataFormat::Registry))
+        {
             let file = global.config.path.as_ref().map(std::fs::read).transpose()?;
             let options = self
                 .options(&file.unwrap_or_default())
@@ -102,7 +110,17 @@ impl Decoding {
         out.extend(to_json(record).to_string().into_bytes());
         out.pop();
         for (part, is_key) in [("key", true), ("value", false)] {
+            let is_string = matches!(
+                self.format(is_key),
+                Some(DataFormat::Text | DataFormat::Uuid | DataFormat::Hex)
+            );
             let (suffix, json) = match self.decoded(record, is_key).await {
+                Some(Ok(text)) if is_string => (
+                    "decoded",
+                    Value::from(String::from_utf8_lossy(&text))
+                        .to_string()
+                        .into_bytes(),
+                ),
                 Some(Ok(json)) => ("decoded", json),
                 Some(Err(why)) => ("decode_error", Value::from(why).to_string().into_bytes()),
                 None => continue,
@@ -113,23 +131,40 @@ impl Decoding {
         out.extend(b"}\n");
     }
 
+    fn format(&self, is_key: bool) -> Option<DataFormat> {
+        if is_key {
+            self.key_format
+        } else {
+            self.value_format
+        }
+    }
+
     async fn decoded(
         &self,
         record: &ConsumerRecord,
         is_key: bool,
     ) -> Option<Result<Vec<u8>, String>> {
-        let registry = self.registry.as_ref()?;
         let bytes = if is_key { &record.key } else { &record.value };
+        let (bytes, format) = (bytes.as_deref()?, self.format(is_key));
+        if let Some(rendered) = format.and_then(|format| format.render(bytes)) {
+            return Some(rendered.map(String::into_bytes));
+        }
+        let registry = self.registry.as_ref()?;
         let headers = record.headers.iter().map(|it| (&it.0, it.1.as_deref()));
-        let (id, payload) = schema_ref(bytes.as_deref()?, is_key, headers)?;
-        let mut json = Vec::new();
-        let decoded = match registry.schema(id).await {
-            Ok(schema) => schema
-                .decode(payload, &mut json)
-                .map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
+        let Some((id, payload)) = schema_ref(bytes, is_key, headers) else {
+            return format.map(|_| Err("it has no schema id".to_owned()));
         };
-        Some(decoded.map(|()| json))
+        let schema = registry.schema(id).await.map_err(|error| error.to_string());
+        Some(schema.and_then(|schema| {
+            if format.is_none() {
+                schema.confirm(id, &record.topic, is_key)?;
+            }
+            let mut json = Vec::new();
+            schema
+                .decode(payload, &mut json)
+                .map_err(|error| error.to_string())?;
+            Ok(json)
+        }))
     }
 }
 
@@ -144,6 +179,8 @@ mod tests {
         let mut decoding = Decoding {
             decode: true,
             schema_registry: None,
+            key_format: None,
+            value_format: None,
             settings: RawConfig::default(),
             registry: None,
         };
