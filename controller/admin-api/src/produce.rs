@@ -67,6 +67,9 @@ pub struct RecordSource {
 pub struct RecordProduced {
     pub topic: String,
     pub partition: i32,
+    /// Whether the partition was chosen because the resent record came from it.
+    #[serde(default)]
+    pub is_original_partition: bool,
     /// `null` in a dry run.
     pub offset: Option<i64>,
     /// The record's timestamp. It is the time of the request, also for a resent record.

@@ -2,10 +2,10 @@
 //
 // Invariant: a dialog writes at most one record, to the partition that it showed.
 
-import { Problem, path, send } from '../lib/api.js'
+import { Problem, get, path, send } from '../lib/api.js'
 import { plainHex } from '../lib/bytes.js'
 import { h } from '../lib/dom.js'
-import { number } from '../lib/format.js'
+import { clipped, number } from '../lib/format.js'
 import { checkField, field, selectField, textField } from './fields.js'
 import { notice, prose } from './panel.js'
 import { recordLink } from './record-data.js'
@@ -17,12 +17,13 @@ import { recordLink } from './record-data.js'
  * @typedef {(outcome: Child) => void} Report
  */
 
-/** Where Spring's retry topics, Spring, Kafka Connect and share groups name the topic of a dead letter. */
+/** Where Spring's retry topics, Spring, Kafka Connect, share groups and the Rust client name a letter's topic. */
 const ORIGIN_HEADERS = [
   'kafka_original-topic',
   'kafka_dlt-original-topic',
   '__connect.errors.topic',
   '__dlq.errors.topic',
+  '__kuorum.errors.topic',
 ]
 
 /** @type {import('./fields.js').Options} */
@@ -32,7 +33,30 @@ const ENCODINGS = [
   ['base64', 'Base64'],
 ]
 
-const partitionField = () => field('Partition', 'partition', { type: 'number', min: 0, placeholder: 'By key' })
+const LISTED_GROUPS = 10
+
+const partitionField = (placeholder = 'By key') =>
+  field('Partition', 'partition', { type: 'number', min: 0, placeholder })
+
+/**
+ * Says who will read a resent record, apart from the group in which it failed.
+ * @param {string} topic
+ * @param {string} [failedGroup]
+ */
+async function otherReaders(topic, failedGroup) {
+  /** @type {Api.GroupLags | null} */
+  const found = await get('/lag', { topic }).catch(() => null)
+  const names = (found?.items ?? []).map(({ name }) => name).filter(name => name !== failedGroup)
+  const isComplete = found && !found.filtered && !found.unreachable_brokers.length && !found.missing_partitions.length
+  const listed = names.slice(0, LISTED_GROUPS).map(name => clipped(name, 100))
+  if (names.length > listed.length) listed.push(`${names.length - listed.length} more`)
+  if (!names.length && isComplete) return null
+  return notice(
+    'warn',
+    names.length > 0 && `These ${failedGroup ? 'other ' : ''}groups will see the record again: ${listed.join(', ')}. `,
+    !isComplete && 'Groups that cannot be listed here may see it again.',
+  )
+}
 
 /** @param {Api.TopicRecord} record @param {string} name */
 const headerText = (record, name) => record.headers.find(header => header.name === name)?.value?.text
@@ -40,16 +64,17 @@ const headerText = (record, name) => record.headers.find(header => header.name =
 /**
  * @param {(values: Values) => {topic: string, body: object, hasKey: boolean, warning: Child}} describe
  * @param {Report} report
+ * @param {(topic: string) => Promise<Child>} [readers]
  * @returns {Pick<Change, 'preview' | 'run'>}
  */
-function writing(describe, report) {
+function writing(describe, report, readers) {
   let mayBeWritten = false
   return {
     async preview(values, plan) {
       const { topic, body, hasKey, warning } = describe(values)
       const chosen = values.partition ? Number(values.partition) : undefined
       /** @type {Api.RecordProduced} */
-      const { partition } = await send('POST', path`/topics/${topic}/records`, {
+      const { partition, is_original_partition: isOriginal } = await send('POST', path`/topics/${topic}/records`, {
         ...body,
         partition: chosen,
         dry_run: true,
@@ -62,10 +87,11 @@ function writing(describe, report) {
           'It goes to ',
           h('strong', `partition ${partition}`),
           ` of ${topic}`,
-          !values.partition && why,
+          !values.partition && (isOriginal ? ', where it came from' : why),
           '.',
         ),
         warning && notice('warn', warning),
+        await readers?.(topic),
       ]
     },
     async run(values, plan) {
@@ -171,7 +197,7 @@ export function resend(topic, record, report) {
           { required: true, value: origin && headerText(record, origin) },
           origin && `Suggested by the header ${origin}.`,
         ),
-        partitionField(),
+        partitionField('Automatic'),
       ),
       isUncommitted &&
         checkField(`Its transaction is ${transaction}. Resend it for every consumer to read.`, 'uncommitted'),
@@ -184,6 +210,7 @@ export function resend(topic, record, report) {
         body: { source: { topic, partition, offset, allow_uncommitted: Boolean(values.uncommitted) } },
       }),
       report,
+      target => otherReaders(target, headerText(record, '__dlq.errors.group') ?? undefined),
     ),
   }
 }

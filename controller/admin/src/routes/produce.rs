@@ -4,6 +4,7 @@
 //! written by a request that failed, the response is 504.
 
 mod contents;
+mod origin;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
-use kuorum_admin_api::{ProduceRecord, RecordProduced};
+use kuorum_admin_api::{DataFormat, ProduceRecord, RecordFormats, RecordProduced};
 use kuorum_client::partitioner::partition_for_key;
 use kuorum_controller_core::broker_client::ProduceConnection;
 use kuorum_metadata::acl::{Operation, Resource};
@@ -45,7 +46,8 @@ struct Destination {
 }
 
 /// Writes one record with `acks=all`. With `source`, which needs READ on its topic, the record is a
-/// copy of that one's key, value and headers. After a 504 the record may have been written.
+/// copy of that one's key, value and headers, and by default returns to the partition that it came
+/// from, as a dead letter's headers name it. After a 504 the record may have been written.
 #[utoipa::path(post, operation_id = "produceRecord", tag = "records", path = "/api/v1/topics/{topic}/records",
     params(("topic" = String, Path)), request_body = ProduceRecord, responses((status = 200, body = RecordProduced)))]
 pub(crate) async fn produce(
@@ -64,10 +66,23 @@ pub(crate) async fn produce(
         let detail = "too many records are being produced through the admin API; try again";
         ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, detail)
     })?;
+    let mut origin = None;
     let original = match &body.source {
         Some(source) => {
-            let read = whole_record(&admin, &source.topic, source.partition, source.offset);
+            // Only the bytes are needed, so no schema is fetched.
+            let formats = RecordFormats {
+                key_format: Some(DataFormat::Hex),
+                value_format: Some(DataFormat::Hex),
+            };
+            let read = whole_record(
+                &admin,
+                &source.topic,
+                source.partition,
+                source.offset,
+                formats,
+            );
             let record = read.await.map_err(|error| error.in_field("/source"))?;
+            origin = origin::partition_in(&name, &source.topic, &record);
             Some((record, source.allow_uncommitted))
         }
         None => None,
@@ -79,7 +94,9 @@ pub(crate) async fn produce(
         now: admin.clock.wall(),
         ..ProduceLimits::default()
     };
-    let (chosen, dry_run) = (body.partition, body.dry_run);
+    let origin =
+        origin.filter(|index| body.partition.is_none() && topic.partition(*index).is_some());
+    let (chosen, dry_run) = (body.partition.or(origin), body.dry_run);
     let encoded = tokio::task::spawn_blocking(move || {
         let contents = match original {
             Some((record, allow_uncommitted)) => Contents::copied(record, allow_uncommitted)?,
@@ -101,6 +118,7 @@ pub(crate) async fn produce(
     Ok(Json(RecordProduced {
         topic: name,
         partition,
+        is_original_partition: origin.is_some(),
         offset: written.map(|it| it.base_offset),
         timestamp: append_time.filter(|it| *it >= 0).unwrap_or(limits.now.0),
         dry_run,
