@@ -281,7 +281,7 @@ impl Admin {
                     true => attempt_timeout.min(left),
                     false => left,
                 };
-                let url = format!("{address}{BASE_PATH}{path}");
+                let url = format!("{address}{BASE_PATH}{}", escape_dots(path));
                 let mut request = self.http.request(method.clone(), &url).await?.timeout(left);
                 if let Some(body) = body {
                     request = request.json(body);
@@ -608,6 +608,17 @@ pub(crate) fn percent_encoded(name: &str) -> String {
         .remove(b'.')
         .remove(b'~');
     utf8_percent_encode(name, RESERVED).to_string()
+}
+
+/// Writes the names `.` and `..` as the admin API takes them. A URL would resolve them.
+fn escape_dots(target: &str) -> String {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let segments = path.split('/').map(|segment| match segment {
+        "." => "=.",
+        ".." => "=..",
+        other => other,
+    });
+    Vec::from_iter(segments).join("/") + query
 }
 
 /// Appends the fields of `query` to `path`.

@@ -44,10 +44,12 @@ export function queryString(query) {
 }
 
 /**
- * The address is relative, so that the page works behind a proxy that adds a prefix.
+ * The address is relative, so that the page works behind a proxy that adds a prefix. A browser would resolve the
+ * names `.` and `..`, so the API takes them after an equals sign.
  * @param {string} route
  */
-export const address = (route, /** @type {Query} */ query = {}) => `api/v1${route}${queryString(query)}`
+export const address = (route, /** @type {Query} */ query = {}) =>
+  `api/v1${route.replace(/\/(\.\.?)(?=[/?]|$)/g, '/=$1')}${queryString(query)}`
 
 /**
  * @param {string} method

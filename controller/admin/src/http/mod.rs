@@ -2,6 +2,7 @@
 //! controller. Also serves the OpenAPI description and the web page.
 
 pub(super) mod context;
+pub(super) mod dot_names;
 pub(super) mod extract;
 pub(super) mod ignored_input;
 pub(super) mod openapi;
