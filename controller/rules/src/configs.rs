@@ -15,11 +15,13 @@ use kuorum_metadata::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
     topic_key, unknown_key, why_not_dynamic,
 };
-use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, is_internal_topic};
+use kuorum_metadata::image::{
+    INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RESTORE_LEVEL, is_internal_topic,
+};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::{Decision, archived_topics, brokers, mirrored_topics};
+use super::{Decision, archived_topics, brokers, floor, mirrored_topics};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -104,7 +106,7 @@ fn check_cross_key_constraints(
     values: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
     archived_topics::check_settings(image, resource, &difference(image, resource, values))?;
-    check_share_level(image, values)?;
+    check_level(image, values)?;
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }
@@ -129,29 +131,27 @@ fn check_cross_key_constraints(
     Ok(())
 }
 
-/// Refuses the settings of share groups that older releases do not know, until no rollback to them
-/// is possible.
-fn check_share_level(
-    image: &MetadataImage,
-    values: &BTreeMap<String, String>,
-) -> Result<(), Refusal> {
-    let prefixes = [
-        group::ORDERING,
-        group::DEAD_LETTER_OWNER,
-        "share.retry.",
-        "share.coordinator.state.",
+/// Refuses the settings that older releases do not know, until no rollback to them is possible.
+fn check_level(image: &MetadataImage, values: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    let levels = [
+        (group::ORDERING, INTEGRITY_LEVEL),
+        (group::DEAD_LETTER_OWNER, INTEGRITY_LEVEL),
+        ("share.retry.", INTEGRITY_LEVEL),
+        ("share.coordinator.state.", INTEGRITY_LEVEL),
+        (floor::PREFIX, RESTORE_LEVEL),
     ];
-    let is_new = |name: &&String| prefixes.iter().any(|it| name.starts_with(it));
-    match values.keys().find(is_new) {
-        Some(name) if image.feature(KUORUM_VERSION) < INTEGRITY_LEVEL => Err(Refusal::new(
-            ErrorCode::InvalidConfig,
-            format!(
-                "{name} needs {KUORUM_VERSION} {INTEGRITY_LEVEL}; once every node is upgraded, run \
-                 `kuorum features upgrade --feature {KUORUM_VERSION}={INTEGRITY_LEVEL}`"
-            ),
-        )),
-        _ => Ok(()),
+    for (prefix, level) in levels {
+        if image.feature(KUORUM_VERSION) < level
+            && let Some(name) = values.keys().find(|name| name.starts_with(prefix))
+        {
+            let message = format!(
+                "{name} needs {KUORUM_VERSION} {level}; once every node is upgraded, run \
+                 `kuorum features upgrade --feature {KUORUM_VERSION}={level}`"
+            );
+            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        }
     }
+    Ok(())
 }
 
 /// The complete set of configs that a resource (such as a topic or broker) should have after a
@@ -168,6 +168,7 @@ fn record<'a>(
     for (resource, wanted) in changes {
         let changes = wanted.and_then(|wanted| {
             let changes = difference(image, resource, &wanted);
+            floor::check_changes(image, resource, &changes)?;
             mirrored_topics::check_settings(image, &changes).map(|()| changes)
         });
         let outcome = match changes {

@@ -21,6 +21,7 @@ pub mod deletions;
 pub mod election;
 pub mod events;
 pub mod features;
+mod floor;
 pub mod heartbeats;
 pub mod impairments;
 pub mod isr;
@@ -122,7 +123,7 @@ pub fn decide(
 ) -> Decision<CommandReply> {
     match command {
         Command::CreateTopics(request) => {
-            topics::create(image, request, random).map(CommandReply::CreateTopics)
+            topics::create_above_floor(image, request, random).map(CommandReply::CreateTopics)
         }
         Command::DeleteTopics(request) => {
             topics::delete(image, request).map(CommandReply::DeleteTopics)

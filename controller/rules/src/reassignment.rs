@@ -93,6 +93,12 @@ fn decide(
                 target,
                 request.allow_replication_factor_change,
             )?;
+            super::floor::check_replicas(
+                image,
+                &topic.name,
+                originals(partition).len(),
+                target.len(),
+            )?;
             check_sound_copy(image, soft, (topic.id, index), partition, target)?;
             let has_none = |broker: &&BrokerId| !partition.replicas.contains(broker);
             let added: Vec<BrokerId> = target.iter().filter(has_none).copied().collect();

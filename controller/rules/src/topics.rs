@@ -21,7 +21,7 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 use super::configs;
 use super::placement::Placer;
 use super::reassignment;
-use super::{Decision, Random, mirrored_topics};
+use super::{Decision, Random, floor, mirrored_topics};
 
 /// Maximum topic name length. Directory names consist of topic and partition, and file systems
 /// limit them to 255 bytes.
@@ -42,6 +42,31 @@ pub fn create(
     request: &CreateTopics,
     random: &mut Random,
 ) -> Decision<Vec<CreateTopicResult>> {
+    create_checked(image, request, random, |_, _| Ok(()))
+}
+
+/// Like [`create`], for a client's request, to which the cluster's floor applies.
+pub fn create_above_floor(
+    image: &MetadataImage,
+    request: &CreateTopics,
+    random: &mut Random,
+) -> Decision<Vec<CreateTopicResult>> {
+    create_checked(image, request, random, |name, plan| {
+        floor::check_new(
+            image,
+            name,
+            plan.replicas.first().map_or(0, Vec::len),
+            &plan.configs,
+        )
+    })
+}
+
+fn create_checked(
+    image: &MetadataImage,
+    request: &CreateTopics,
+    random: &mut Random,
+    check: impl Fn(&str, &Plan) -> Result<(), Refusal>,
+) -> Decision<Vec<CreateTopicResult>> {
     let mut names: BTreeMap<&str, usize> = BTreeMap::new();
     for topic in &request.topics {
         *names.entry(&topic.name).or_default() += 1;
@@ -61,6 +86,7 @@ pub fn create(
             taken
                 .admit(&topic.name)
                 .and_then(|()| plan(image, topic, &mut placer, budget))
+                .and_then(|plan| check(&topic.name, &plan).map(|()| plan))
         };
         match planned {
             Err(refusal) => response.push(refused(topic, refusal)),

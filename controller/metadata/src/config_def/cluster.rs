@@ -4,7 +4,7 @@
 //! the table in `topic.rs`. Such a default is declared here only if its unit, range or default
 //! value differs from that of the topic setting.
 
-use super::key::Kind::{Boolean, Choice, Short};
+use super::key::Kind::{Boolean, Choice, List, Short};
 use super::key::{ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
@@ -21,6 +21,15 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "num.partitions", int(1), "1", "The default number of partitions of a new topic.";
     "default.replication.factor", int(1), "1", "The default replication factor of a new topic.";
     "delete.topic.enable", Boolean, "true", "Whether topics can be deleted.";
+    "topic.floor.replication.factor", int(1), Null,
+        "The fewest replicas with which a topic can be created, or to which it can be reduced. Kuorum only.";
+    "topic.floor.min.insync.replicas", int(1), Null,
+        "The lowest `min.insync.replicas` with which a topic can be created, or to which it can be lowered. \
+         Kuorum only.";
+    "topic.floor.acks.durability", Choice(&["flushed", "page.cache"]), Null,
+        "With `flushed`, no topic can be created with or changed to `acks.durability=page.cache`. Kuorum only.";
+    "topic.floor.exempt", List, Null,
+        "The topics that have no floor, as names in which `*` is any text and `?` one character. Kuorum only.";
     "offsets.topic.num.partitions", int(1), "50",
         "The number of partitions of `__consumer_offsets`. It cannot change once the topic exists.";
     "offsets.topic.replication.factor", Short { min: 1 }, "3", "The replication factor of `__consumer_offsets`.";

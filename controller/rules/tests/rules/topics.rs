@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kuorum_metadata::command::{
     Command, CommandReply, CreatePartitions, CreateTopics, DeleteTopics, ElectLeaders,
-    ElectionType, NewPartitions, NewTopic, TopicSelector,
+    ElectionType, NewPartitions, NewTopic, Reassign, ReassignPartition, TopicSelector,
 };
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_metadata::rpc::AllocateProducerIdsRequest;
@@ -698,4 +698,88 @@ fn what_became_of_topics_between_two_images() {
         ["goes", "is.made.anew"]
     );
     assert!(earlier.topics_gone_since(&earlier).is_empty());
+}
+
+#[test]
+fn the_floor_refuses_only_what_a_request_makes_weaker() {
+    use ErrorCode::{None as Fine, PolicyViolation as Refused};
+    let mut world = World::with_brokers(3);
+    world.topic("old", "1,2");
+    let (all, topic) = (
+        || ConfigResource::ClusterDefault,
+        |name: &str| ConfigResource::Topic(name.to_owned()),
+    );
+    for (name, value) in [
+        ("min.insync.replicas", "1"),
+        ("topic.floor.replication.factor", "3"),
+        ("topic.floor.min.insync.replicas", "2"),
+        ("topic.floor.acks.durability", "flushed"),
+        ("topic.floor.exempt", "tmp-*, scratch"),
+    ] {
+        assert!(world.set(all(), name, Some(value)).is_ok(), "{name}");
+    }
+    for (name, replicas, configs, expected) in [
+        ("few", 2, "min.insync.replicas=2", Refused),
+        ("inherits", 3, "", Refused),
+        (
+            "cached",
+            3,
+            "min.insync.replicas=2 acks.durability=page.cache",
+            Refused,
+        ),
+        ("new", 3, "min.insync.replicas=3", Fine),
+        ("tmp-1", 1, "acks.durability=page.cache", Fine),
+        ("scratch", 1, "", Fine),
+    ] {
+        let configs = configs
+            .split(' ')
+            .filter_map(|config| config.split_once('='));
+        let configs = configs
+            .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
+            .collect();
+        let topics = vec![NewTopic {
+            configs,
+            ..new_topic(name, 1, replicas)
+        }];
+        let CommandReply::CreateTopics(results) =
+            world.command(&Command::CreateTopics(CreateTopics {
+                topics,
+                validate_only: false,
+            }))
+        else {
+            panic!("the reply to another command");
+        };
+        assert_eq!(results[0].outcome.code(), expected, "{name}");
+    }
+    for (resource, name, value, expected) in [
+        (topic("old"), "retention.ms", Some("1000"), Fine),
+        (topic("old"), "acks.durability", Some("page.cache"), Refused),
+        (topic("new"), "min.insync.replicas", Some("2"), Fine),
+        (topic("new"), "min.insync.replicas", Some("1"), Refused),
+        (topic("new"), "min.insync.replicas", None, Refused),
+        (all(), "acks.durability", Some("page.cache"), Refused),
+        (all(), "topic.floor.min.insync.replicas", None, Fine),
+        (topic("new"), "min.insync.replicas", None, Fine),
+    ] {
+        let outcome = world.set(resource.clone(), name, value);
+        assert_eq!(outcome.code(), expected, "{resource:?} {name}={value:?}");
+    }
+    for (replicas, expected) in [("1", Refused), ("2,1", Fine)] {
+        let partition = ReassignPartition {
+            topic: "old".to_owned(),
+            partition: 0,
+            replicas: Some(ids(replicas)),
+        };
+        let request = Reassign {
+            partitions: vec![partition],
+            allow_replication_factor_change: true,
+            all_or_nothing: false,
+            throttle: None,
+            validate_only: false,
+        };
+        let CommandReply::Reassign(results) = world.command(&Command::Reassign(request)) else {
+            panic!("the reply to another command");
+        };
+        assert_eq!(results[0].outcome.code(), expected, "{replicas}");
+    }
 }
