@@ -97,22 +97,15 @@ test('a late refusal of a request from before the login keeps the session', asyn
 })
 
 test('amounts are read exactly or refused', async () => {
+  // The command line is tested with the same cases.
+  const durations = JSON.parse(readFileSync(new URL('durations.json', import.meta.url), 'utf8'))
   const cases = [
-    ['DURATION', '7 d', '604800000'],
-    ['DURATION', ' 1h 30 MIN ', '5400000'],
-    ['DURATION', '1.1 s', '1100'],
-    ['DURATION', '3,650 d', '315360000000'],
-    ['DURATION', '0.1 ms', '1'],
+    ...durations.map(([text, ms]) => ['DURATION', text, ms && String(ms)]),
     ['DURATION', '-1', '-1'],
     ['DURATION', '9223372036854775807', '9223372036854775807'],
     ['SIZE', '1.5 GiB', '1610612736'],
     ['SIZE', '1.5 GB', '1500000000'],
     ['BYTE_RATE', '10.0 MB/s', '10000000'],
-    ...['', '1 m', '1,5 d', '0,500 d', '-1 d', '1.5', '1 h 30', '1 h 1 h', '1 MB', '1e3', '1 constructor'].map(text => [
-      'DURATION',
-      text,
-      null,
-    ]),
   ]
   const { read, changed } = await page.evaluate(async cases => {
     const { parseAmount, editable, ...measures } = await import('/page/lib/amounts.js')
@@ -194,6 +187,21 @@ test('a transaction shows the partitions that it blocks until it ends', async ()
   await button(page, 'Abort').click()
   await confirm(page, TRANSACTION, 'Abort transaction')
   await shows(page, 'It blocks no partition')
+})
+
+test('a client is listed with its last error and the topic', async () => {
+  await cluster.api('POST', '/topics', { name: 'tiny', configs: { 'max.message.bytes': '100' } })
+  await assert.rejects(producer.send({ topic: 'tiny', messages: [{ value: 'x'.repeat(1000) }] }))
+  await visit(page, '/clients')
+  await shows(rows(page, 'Clients').filter({ hasText: 'MESSAGE_TOO_LARGE' }), 'in Produce of tiny')
+  await inspect(page, 'long-clients')
+})
+
+test('a group whose name a URL would resolve has its page', async () => {
+  await cluster.idleGroup('..', SOLO)
+  await visit(page, '/groups/..')
+  await shows(page, SOLO)
+  await cluster.api('DELETE', '/groups/=..')
 })
 
 test('quotas are set, edited and removed', async () => {

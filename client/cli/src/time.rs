@@ -8,31 +8,54 @@ use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
 use crate::failure::Failure;
 
-/// Parses a time into milliseconds since 1970.
+/// The units of durations, as the web page reads them too.
+const UNITS: [(&str, u128); 8] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("m", 60_000),
+    ("min", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+    ("day", 86_400_000),
+    ("days", 86_400_000),
+];
+
+/// Parses a time into milliseconds since 1970, and refuses one that cannot be meant.
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     let text = text.trim();
-    let moment = since_1970(text).or_else(|| ago(text, now_ms));
+    let moment = match text.parse() {
+        // Negative timestamps have special meanings in the Kafka protocol, such as earliest and latest.
+        Ok(number @ 0..) => moment::plausible(number, now_ms),
+        _ => match with_fraction(text)
+            .or_else(|| ago(text, now_ms))
+            .or_else(|| date_and_time(text))
+        {
+            Some(time) if time - now_ms > moment::MAX_AHEAD => {
+                Err(format!("{} is more than a year ahead", rfc3339(time)))
+            }
+            Some(time) => Ok(time),
+            None => Err(format!("{text:?} is not a time")),
+        },
+    };
     let hint = match text.strip_prefix('-') {
         Some(span) if ago(span, now_ms).is_some() => format!("; {span} is that long ago"),
         _ => String::new(),
     };
-    moment.or_else(|| date_and_time(text)).ok_or_else(|| {
+    moment.map_err(|why| {
         Failure::usage(format!(
-            "{text:?} is not a time: give seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten minutes ago{hint}"
+            "{why}: give seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten minutes ago{hint}"
         ))
     })
 }
 
-/// Parses a Unix timestamp, inferring the unit from its magnitude.
-fn since_1970(text: &str) -> Option<i64> {
-    if let Some((seconds, fraction)) = text.split_once('.') {
-        let seconds: i64 = seconds.parse().ok()?;
-        let is_seconds = (SECONDS..MILLISECONDS).contains(&seconds);
-        return is_seconds.then_some(seconds * 1_000 + thousandths(fraction)?);
-    }
-    let number: i64 = text.parse().ok()?;
-    // Negative timestamps have special meanings in the Kafka protocol, such as earliest and latest.
-    (number >= 0).then(|| moment::milliseconds(number))
+/// Parses seconds since 1970 with a decimal point.
+fn with_fraction(text: &str) -> Option<i64> {
+    let (seconds, fraction) = text.split_once('.')?;
+    let seconds: i64 = seconds
+        .parse()
+        .ok()
+        .filter(|seconds| (SECONDS..MILLISECONDS).contains(seconds))?;
+    Some(seconds * 1_000 + thousandths(fraction)?)
 }
 
 /// Converts the digits after a decimal point to thousandths.
@@ -73,26 +96,59 @@ fn to_the_second(ms: i64) -> String {
 }
 
 fn ago(text: &str, now_ms: i64) -> Option<i64> {
-    now_ms.checked_sub(milliseconds(text)?)
+    Some(now_ms.saturating_sub(milliseconds(text)?).max(0))
 }
 
-/// Reads a span of time, in milliseconds: `90s`, `10m`, `2h`, `7d`.
+/// Reads a span of time, in milliseconds: `90s`, `10m`, `1.5 h`, `1 d 12 h`.
 pub(crate) fn length(text: &str) -> Result<u64, String> {
     let length = milliseconds(text.trim()).map(i64::unsigned_abs);
-    length.ok_or_else(|| "give 90s, 10m, 2h or 7d".to_owned())
+    length.ok_or_else(|| "give 90s, 10m, 2h, 7d or 1 h 30 min".to_owned())
 }
 
+/// Sums numbers with units, which must descend. Fractions of a millisecond are rounded up.
 fn milliseconds(text: &str) -> Option<i64> {
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit_ms: i64 = match unit {
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    let number: u32 = number.parse().ok()?;
-    i64::from(number).checked_mul(unit_ms)
+    let text = text.to_ascii_lowercase();
+    let (mut rest, mut sum, mut previous) = (text.as_str(), 0_u128, u128::MAX);
+    loop {
+        let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
+        let (unit, after) = after.split_at(
+            after
+                .find(|letter: char| !letter.is_alphabetic())
+                .unwrap_or(after.len()),
+        );
+        let (_, factor) = UNITS
+            .into_iter()
+            .find(|(name, factor)| *name == unit && *factor < previous)?;
+        let (whole, fraction) = number
+            .trim_end()
+            .split_once('.')
+            .unwrap_or((number.trim_end(), "0"));
+        // A comma only separates thousands, so that `1,5 d` is refused and not read as 15.
+        let is_grouped = |(first, others): (&str, &str)| {
+            (1..=3).contains(&first.len())
+                && !first.starts_with('0')
+                && others.split(',').all(|group| group.len() == 3)
+        };
+        let digits = whole.replace(',', "") + fraction;
+        let is_number = !whole.is_empty()
+            && !fraction.is_empty()
+            && digits.bytes().all(|byte| byte.is_ascii_digit());
+        if !is_number || !whole.split_once(',').is_none_or(is_grouped) {
+            return None;
+        }
+        let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        sum = sum.checked_add(
+            digits
+                .parse::<u128>()
+                .ok()?
+                .checked_mul(factor)?
+                .div_ceil(scale),
+        )?;
+        (rest, previous) = (after.trim_start(), factor);
+        if rest.is_empty() {
+            return sum.try_into().ok();
+        }
+    }
 }
 
 /// Parses a date such as `2026-01-31`, optionally with a time, a fraction of a second and a zone.
@@ -148,6 +204,14 @@ mod tests {
     }
 
     #[test]
+    fn durations_are_read_as_the_web_page_reads_them() {
+        let cases = include_str!("../../../chaos-tests/page/durations.json");
+        for (text, expected) in serde_json::from_str::<Vec<(String, Option<u64>)>>(cases).unwrap() {
+            assert_eq!(length(&text).ok(), expected, "{text:?}");
+        }
+    }
+
+    #[test]
     fn moments_as_text() {
         for (ms, expected) in [
             (0, "1970-01-01T00:00:00.000Z"),
@@ -162,10 +226,14 @@ mod tests {
 
     #[test]
     fn moments() {
-        let now = 1_000_000_000_000;
+        let now = 1_798_761_600_000;
         let rows = [
             ("0", Some(0)),
-            ("5000", Some(5_000)),
+            ("3600", None),
+            ("20261229", None),
+            ("20261229000000", None),
+            ("2062-12-29", None),
+            ("1 h 30 min", Some(now - 5_400_000)),
             ("1767225600", Some(1_767_225_600_000)),
             ("1767225600.25", Some(1_767_225_600_250)),
             ("1767225600.1234567", Some(1_767_225_600_123)),
@@ -219,7 +287,7 @@ mod tests {
             "2026-03-01T07:08:09Z",
             "2100-03-01T00:00:00Z",
         ] {
-            assert_eq!(rfc3339(parse(text, 0).unwrap()), text);
+            assert_eq!(rfc3339(date_and_time(text).unwrap()), text);
         }
     }
 }

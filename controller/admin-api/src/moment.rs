@@ -28,9 +28,49 @@ pub const fn milliseconds(since_1970: i64) -> i64 {
     }
 }
 
+/// The start of 2000. Earlier times are mistakes, such as a date without dashes or a duration.
+const EARLIEST: i64 = 946_684_800_000;
+/// How far ahead of the clock a time may be, in milliseconds: 366 days.
+pub const MAX_AHEAD: i64 = 366 * 86_400_000;
+
+/// Like [`milliseconds`], for a time that decides which records are read again, skipped or deleted.
+///
+/// # Errors
+/// If the time is before 2000, but not 0, or more than a year after `now`.
+pub fn plausible(since_1970: i64, now: i64) -> Result<i64, String> {
+    let time = milliseconds(since_1970);
+    if time == 0 || (EARLIEST..=now.saturating_add(MAX_AHEAD)).contains(&time) {
+        return Ok(time);
+    }
+    // The mean length of a year is exact enough for a message.
+    let year = 1970 + time / 31_556_952_000;
+    Err(format!(
+        "as a Unix timestamp, {since_1970} is in the year {year}"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dates_without_dashes_and_durations_are_no_timestamps() {
+        let now = 1_798_761_600_000;
+        for number in [
+            3600,
+            20_261_229,
+            2_026_122_900,
+            202_612_290_000,
+            20_261_229_000_000,
+            -1,
+        ] {
+            assert!(plausible(number, now).is_err(), "{number}");
+        }
+        assert_eq!(
+            [0, now / 1_000].map(|number| plausible(number, now)),
+            [Ok(0), Ok(now)]
+        );
+    }
 
     #[test]
     fn the_size_tells_the_unit() {

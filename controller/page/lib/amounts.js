@@ -13,7 +13,7 @@ import { DAY, HOUR, MINUTE, SECOND, bytes, duration } from './format.js'
 /** @type {Measure} */
 export const DURATION = {
   unit: 'ms',
-  factors: { ms: 1, s: SECOND, min: MINUTE, h: HOUR, d: DAY },
+  factors: { ms: 1, s: SECOND, m: MINUTE, min: MINUTE, h: HOUR, d: DAY, day: DAY, days: DAY },
   format: duration,
   examples: '7 d or 1 h 30 min',
 }

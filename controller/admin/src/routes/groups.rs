@@ -127,6 +127,17 @@ pub(crate) async fn get(
     detail
         .partitions
         .retain(|it| access.may_describe_topic(&it.topic));
+    for partition in &mut detail.partitions {
+        let blocked = partition
+            .share
+            .iter_mut()
+            .flat_map(|share| &mut share.blocked);
+        for record in blocked {
+            record
+                .key
+                .take_if(|_| !access.allows(Operation::Read, Resource::topic(&partition.topic)));
+        }
+    }
     let members = detail.member_details.iter_mut();
     for assignment in members.filter_map(|member| member.assignment.as_mut()) {
         assignment.retain(|it| access.may_describe_topic(&it.topic));
@@ -148,7 +159,12 @@ pub(crate) async fn reset(
 ) -> Result<Json<OffsetsReset>, ApiError> {
     check(&reset)?;
     if reset.to == ResetTo::Timestamp {
-        reset.value = reset.value.map(moment::milliseconds);
+        let time = reset
+            .value
+            .map(|time| moment::plausible(time, admin.clock.wall().0));
+        let invalid =
+            |detail| ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/value");
+        reset.value = time.transpose().map_err(invalid)?;
     }
     let image = admin.quorum.image();
     let cluster_id = &admin.quorum.identity().cluster_id;

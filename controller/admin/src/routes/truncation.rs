@@ -37,6 +37,14 @@ pub(crate) async fn truncate(
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let request = check(&image, topic, &body)?;
+    if let Some(Err(detail)) = body
+        .before_timestamp
+        .map(|time| moment::plausible(time, admin.clock.wall().0))
+    {
+        return Err(
+            ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/before_timestamp")
+        );
+    }
     let cluster_id = &admin.quorum.identity().cluster_id;
     let requests = match &body.before_offsets {
         Some(offsets) => by_offset(&request, offsets),

@@ -183,6 +183,12 @@ impl Reset {
     ) -> Result<(), Failure> {
         // Report an invalid time before sending any request.
         let at = self.to_time.as_deref().map(moment).transpose()?;
+        if let Some(at) = at {
+            note(&format!(
+                "note: the time is understood as {}",
+                time::text(at)
+            ));
+        }
         let exact = self.exact_offsets()?;
         let mut found = brokers.describe(&self.group).await?;
         let mut is_share = self.share;

@@ -109,6 +109,7 @@ impl Import {
         if let Some(name) = self
             .user
             .iter()
+            .chain(&self.except)
             .find(|name| !found.iter().any(|it| it.user == **name))
         {
             return Err(format!("it has no credential of user {name}"));
