@@ -12,6 +12,7 @@ from pathlib import Path
 import codec
 import generators
 import recording
+import roles
 from codec import Message
 from compare import Comparison, Difference, compare, intended
 from credentials import suite as credentials
@@ -129,10 +130,24 @@ def check_credentials(args: argparse.Namespace, start: float) -> int:
     return 1 if lines else 0
 
 
+def check_roles(args: argparse.Namespace, start: float) -> int:
+    """These steps are fixed too, and need both clusters."""
+    results = list(zip(roles.answers(args.kafka), roles.answers(args.kuorum), strict=True))
+    lines = [
+        f"{step.body['Role']}, v{step.version}: {difference}"
+        for (step, kafka), (_, kuorum) in results
+        for difference in compare([step], [kafka], [kuorum]).unlisted
+    ]
+    summary = f"roles: {len(results)} requests, {len(lines)} unlisted difference(s)"
+    print(*lines, f"{summary}, {time.monotonic() - start:.0f} s", sep="\n")
+    return 1 if lines else 0
+
+
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--suite", choices=recording.DIRECTORIES, default="open", help="the servers' setup")
+    suites = [*recording.DIRECTORIES, "roles"]
+    add("--suite", choices=suites, default="open", help="the servers' setup")
     add("--jars", type=Path, required=True, help="the directory of the kafka-clients jar")
     add("--kuorum", type=int, required=True, help="Kuorum's port on 127.0.0.1")
     add("--kafka", type=int, help="Kafka's port; without it, the recordings are replayed")
@@ -147,6 +162,8 @@ def arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.record and not args.kafka:
         parser.error("--record needs --kafka")
+    if args.suite == "roles" and not args.kafka:
+        parser.error("the suite roles needs --kafka")
     if args.seeds < 1:
         parser.error("--seeds must be at least 1")
     secure = args.suite == "secure"
@@ -166,6 +183,8 @@ def main() -> int:
     args.out.mkdir(parents=True, exist_ok=True)
     if args.suite == "credentials":
         return check_credentials(args, start)
+    if args.suite == "roles":
+        return check_roles(args, start)
     for server in filter(None, (args.kuorum, args.kafka)):
         prepare(server)
     directory, sequence = (

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Starts or removes the two servers under comparison, each a single node, with equal settings.
+# Starts or removes the two servers under comparison, with equal settings. Each is a single node,
+# or three for the suite `roles`.
 # usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [SUITE]
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -34,7 +35,9 @@ kuorum=(default.replication.factor=1 min.insync.replicas=1)
 # A run is too short for the optimising compiler to earn its cost.
 java_options=-XX:TieredStopAtLevel=1
 
-if [ "${5:-open}" != open ]; then
+single=1 layout=single
+[ "${5:-}" != roles ] || single='' layout=combined
+if [ "${5:-}" = secure ] || [ "${5:-}" = credentials ]; then
     jaas=$root/chaos-tests/parity/jaas.conf
     protocols=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
     both+=(
@@ -64,11 +67,11 @@ fi
 
 case "${1:-} ${2:-}" in
     'kuorum up' | 'kuorum clean')
-        CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=1 SECURE='' SET="${both[*]} ${kuorum[*]}" \
+        CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=$single SECURE='' SET="${both[*]} ${kuorum[*]}" \
             "$root/deploy/cluster.sh" "$2" ;;
     'kafka up')
         JAVA_TOOL_OPTIONS=$java_options SET="${both[*]} ${kafka[*]}" \
-            "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
+            "$root/chaos-tests/bench/peer/kafka.sh" "$layout" "$3" "$4" ;;
     'kafka clean') "$root/chaos-tests/bench/peer/kafka.sh" clean "$3" ;;
     *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [SUITE]" >&2; exit 2 ;;
 esac

@@ -118,15 +118,18 @@ def deliveries(s: Script) -> None:
     s.create_topic("t0", 1)
     for _ in range(3):
         _produce(s)
+    limit = s.pick("3", "5", "10", "10")
     configs = {
         "share.auto.offset.reset": s.pick("earliest", "earliest", "latest", "by_duration:PT1H"),
-        "share.delivery.count.limit": s.pick("2", "3", "5"),
+        "share.delivery.count.limit": limit,
         "share.renew.acknowledge.enable": s.usually("true", "false"),
     }
     _start(s, configs)
     # Kafka unloads a group's partitions when its last session ends.
     Worker(s, "w9").send("ShareFetch", Topics=[])
     workers = [Worker(s, "w0"), Worker(s, "w1")]
+    if limit != "10":
+        return _reach_the_limit(s, workers)
     for _ in range(45):
         worker = s.pick(*workers)
         s.repeat(
@@ -141,12 +144,18 @@ def deliveries(s: Script) -> None:
             (1, worker.disconnect),
             (3, partial(_lag, s)),
         )
-    _close(s, *workers)
+    workers[0].either(workers[0].held(ACCEPT, None), ShareSessionEpoch=-1)
+    workers[1].acquire_all()
 
 
-def _close(s: Script, worker: Worker, successor: Worker) -> None:
-    worker.either(worker.held(ACCEPT, None), ShareSessionEpoch=-1)
-    successor.send("ShareFetch", procedure="acquire all", AfterClose=True)
+def _reach_the_limit(s: Script, workers: list[Worker]) -> None:
+    """Like applications, the workers finish a poll before the next. Kuorum gives no last delivery
+    to one that holds other records."""
+    for _ in range(25):
+        worker = s.pick(*workers)
+        worker.acknowledge(ACCEPT, REJECT, *[RELEASE] * 6)
+        s.repeat(s.pick(0, 0, 1), (1, partial(_produce, s)), (1, partial(_lag, s)))
+        worker.fetch()
 
 
 def sessions(s: Script) -> None:
@@ -228,7 +237,7 @@ def _dead_letters(s: Script) -> None:
     topic = {"Name": "dlq.@t0", "NumPartitions": 2, "ReplicationFactor": 1, "Configs": enabled}
     s.add("CreateTopics", high=4, Topics=[topic])
     configs = {
-        "share.delivery.count.limit": "2",
+        "share.delivery.count.limit": "3",
         "errors.deadletterqueue.topic.name": topic["Name"],
         "errors.deadletterqueue.copy.record.enable": s.pick("true", "false"),
     }
@@ -236,8 +245,8 @@ def _dead_letters(s: Script) -> None:
     worker = Worker(s, "w0", s.pick(0, 1, 2))
     for _ in range(3):
         _produce(s, worker.partition)
-    for _ in range(2):
-        worker.acquire_all()
+    for _ in range(8):
+        worker.send("ShareFetch")
         worker.acknowledge(ACCEPT, RELEASE, RELEASE, REJECT)
     positions = [{"Partition": p, "PartitionMaxBytes": logs.MEGABYTE} for p in (0, 1)]
     topics = [{"Topic": topic["Name"], "Partitions": positions}]
@@ -268,4 +277,5 @@ def _locks(s: Script) -> None:
         logs.write(s, "t0", 0, [{"Records": [["k", "v", 0]] * s.pick(30, 50, 70)}])
     for _ in range(3):
         worker.send("ShareFetch", MaxWaitMs=500, ShareAcquireMode=s.pick(0, 1))
-        worker.acknowledge(ACCEPT, ACCEPT, RELEASE, None)
+        # In Kafka, finished records above an unfinished one count towards the limit too.
+        worker.acknowledge(s.pick(ACCEPT, RELEASE, None))

@@ -7,7 +7,7 @@ use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{Now, Offset};
 use kuorum_storage::{Dir, ProducerStates};
 
-use super::{Appended, Effects, Partition, ProduceError, ReadError};
+use super::{Appended, Effects, Partition, ProduceError, ReadError, Role};
 
 impl<D: Dir, T> Partition<D, T> {
     /// Returns the last stable offset, the limit for `read_committed`. Every transaction before it
@@ -45,6 +45,17 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn producers(&self) -> Result<&ProducerStates, ReadError> {
         self.check_leader(None)?;
         Ok(self.local_producers())
+    }
+
+    /// Like [`Self::producers`], but on any replica. A follower's may be behind the leader's.
+    ///
+    /// # Errors
+    /// `NotLeader` while the partition has no leader, `Storage`.
+    pub fn replica_producers(&self) -> Result<&ProducerStates, ReadError> {
+        match self.role {
+            Role::Follower(_) => Ok(self.local_producers()),
+            _ => self.producers(),
+        }
     }
 }
 

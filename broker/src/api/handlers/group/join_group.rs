@@ -31,6 +31,10 @@ pub async fn join_group(
         Err(error) => return build_response(Err(error), String::new(), version),
     };
     let outcome = ask(cx, &access, request, version).await;
+    if matches!(outcome, Err(ErrorCode::NotCoordinator)) {
+        // Kafka repeats the member id only if it has reached the group.
+        asked_as.clear();
+    }
     // An error response normally repeats the member id from the request. If the group uses the
     // consumer protocol (KIP-848), Kafka returns an empty member id instead, except with
     // INVALID_SESSION_TIMEOUT. Do the same.

@@ -1,5 +1,5 @@
-//! DescribeProducers (API 61, KIP-664): a partition's active producers and open transactions. Only
-//! the leader serves it.
+//! DescribeProducers (API 61, KIP-664): a partition's active producers and open transactions. Any
+//! replica serves it, so that `kafka-transactions` can examine one broker.
 
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
@@ -59,7 +59,7 @@ fn one(
     let topic = leaders::topic(cx, Operation::Read, image, topic)?;
     let hosted = leaders::replica(cx, topic, index)?;
     hosted.with(|partition, _| {
-        let producers = partition.producers();
+        let producers = partition.replica_producers();
         let producers = producers.map_err(|error| ErrorCode::from(&error))?;
         Ok(producers.iter().map(described).collect())
     })
