@@ -5,6 +5,7 @@
 //! sizes and request durations.
 
 pub mod client;
+mod kafka_client;
 pub mod login;
 mod pending;
 
@@ -24,9 +25,9 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -197,13 +198,25 @@ async fn serve_connection<L: Accepting>(
     };
     let probes_only = tls.is_some() && !options.plaintext_allowed && !peer.encrypted;
     let phase = Arc::new(Mutex::new(Phase::Headers(deadline)));
-    let stream = TimedStream {
+    let mut stream = TimedStream {
         stream,
+        first_byte: None,
         phase: Arc::clone(&phase),
         header_timeout: options.header_timeout,
         last_transfer: Instant::now(),
         timer: Box::pin(sleep_until(deadline)),
     };
+    let first_byte = match shared.shutdown.run_until_cancelled(stream.read_u8()).await {
+        // No HTTP request begins with a zero, as the size of a Kafka request does.
+        Some(Ok(0)) => {
+            let refusing = timeout_at(deadline, Box::pin(kafka_client::refuse(&mut stream)));
+            shared.shutdown.run_until_cancelled(refusing).await;
+            return;
+        }
+        Some(Ok(byte)) => byte,
+        _ => return,
+    };
+    stream.first_byte = Some(first_byte);
     let router = TowerToHyperService::new(shared.router.clone());
     let pending = Arc::clone(&shared.pending);
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -305,6 +318,8 @@ fn lock(phase: &Mutex<Phase>) -> MutexGuard<'_, Phase> {
 #[derive(Debug)]
 struct TimedStream<S> {
     stream: S,
+    /// A byte that was read to recognize the protocol, and is returned again.
+    first_byte: Option<u8>,
     phase: Arc<Mutex<Phase>>,
     header_timeout: Duration,
     last_transfer: Instant,
@@ -341,6 +356,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(byte) = self.first_byte.take_if(|_| buf.remaining() > 0) {
+            buf.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
+        }
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         if polled.is_ready() {
             self.last_transfer = Instant::now();
