@@ -275,7 +275,7 @@ conformance: $$(PROGRAMS) ## other people's Kafka clients against a real local c
 	chaos-tests/conformance/run.sh
 
 .PHONY: migration
-migration: $$(PROGRAMS) ## mirror from Apache Kafka: any of PARTS="records streams errors outage 2.3 2.8 3.9 4.4"
+migration: $$(PROGRAMS) ## mirror from Apache Kafka: any of PARTS="records streams errors back outage 2.3 2.8 3.9 4.4"
 	CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: archive-s3

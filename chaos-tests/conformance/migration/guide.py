@@ -15,10 +15,12 @@ BLOCK_TIMEOUT = 420
 class Guide:
     """A block is known by its heading and its number under that heading, from 1."""
 
-    def __init__(self, directory: Path, places: dict[str, str], variables: dict[str, str]) -> None:
+    def __init__(
+        self, directory: Path, places: dict[str, str], variables: dict[str, str], path: Path = PAGE
+    ) -> None:
         self.directory, self.variables = directory, variables
         self.blocks: dict[tuple[str, int], str] = {}
-        page = PAGE.read_text()
+        page = path.read_text()
         for example, actual in places.items():
             assert example in page, f"the guide no longer names {example}"
             page = page.replace(example, actual)

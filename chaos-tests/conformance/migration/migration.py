@@ -6,6 +6,7 @@ import subprocess
 import sys
 from functools import partial
 
+import back
 import errors
 import oldest
 import outage
@@ -17,7 +18,13 @@ from kuorum import assert_never_shown
 from source import PASSWORD, Kafka
 
 # The outage ends the source, so it comes last.
-PARTS = {"records": records.run, "streams": streams.run, "errors": errors.run, "outage": outage.run}
+PARTS = {
+    "records": records.run,
+    "streams": streams.run,
+    "errors": errors.run,
+    "back": back.run,
+    "outage": outage.run,
+}
 # These parts follow the guide, each from its own Kafka to its own secured cluster.
 RELEASES = ("2.8", "3.9", "4.4")
 NAMES = (*PARTS, "2.3", *RELEASES)
