@@ -30,6 +30,7 @@ const ROUTES = [
   ['/salvage/*', () => import('./views/salvage-item.js')],
   ['/brokers', () => import('./views/brokers.js')],
   ['/brokers/*', () => import('./views/broker.js')],
+  ['/clients', () => import('./views/clients.js')],
   ['/balancer', () => import('./views/balancer.js')],
   ['/mirrors', () => import('./views/mirrors.js')],
   ['/mirrors/*', () => import('./views/mirror.js')],

@@ -22,6 +22,7 @@ use crate::api::quotas::{Meter, Pause};
 use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
+use crate::metrics::client_usage::UsageCounter;
 
 pub use access::{ClusterAccess, GroupAccess, TransactionAccess};
 pub use authorize::Allowed;
@@ -55,6 +56,8 @@ pub struct Context {
     pub refused_batches: Arc<RefusedBatches>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,
+    /// Counts the errors of a client's connection.
+    pub usage: Option<Arc<UsageCounter>>,
 }
 
 impl Context {
@@ -81,6 +84,7 @@ impl Context {
             pending_writes: Arc::default(),
             refused_batches: Arc::default(),
             meter: None,
+            usage: None,
         }
     }
 

@@ -13,8 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kuorum_admin_api::ClientCounts;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_protocol::api_key::ApiKey;
+use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::frame::{self, RequestHeader};
 use kuorum_protocol::messages::Request;
 use kuorum_security::Principal;
@@ -30,6 +32,7 @@ use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Pause, timed};
 use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::BrokerServices;
+use crate::metrics::CLOSED;
 use crate::metrics::clients::Counted;
 use crate::metrics::connections::{Connection, Listed};
 
@@ -61,6 +64,8 @@ pub struct Session {
     offset_sender: OffsetSender,
     /// Whether ShareFetch was received, which may have opened a share session.
     has_shares: bool,
+    /// Whether a SASL exchange has begun and not succeeded.
+    has_begun_login: bool,
     admin_client: AdminClient,
     /// Counts this connection in the metrics by client software. `None` for inter-broker
     /// connections.
@@ -95,6 +100,7 @@ impl Dispatch {
         );
         cx.is_node = session.is_node;
         cx.connection = session.connection;
+        cx.usage = (!session.is_node).then(|| Arc::clone(&session.listed.usage));
         cx.pending_writes = Arc::clone(&session.pending_writes);
         cx.refused_batches = Arc::clone(&session.refused_batches);
         cx
@@ -230,6 +236,9 @@ impl Service for Dispatch {
             .inc();
         self.services.metrics.connections_created.inc();
         let (principal, is_node, login) = Login::start(&self.services, peer);
+        if !login.limits().awaiting_login && !peer.is_own_process {
+            self.services.metrics.logins.admitted(&peer.listener);
+        }
         let listed = self.services.metrics.open_connections.add(Connection {
             listener: Arc::clone(&peer.listener),
             address: peer.address.ip().to_canonical(),
@@ -258,6 +267,7 @@ impl Service for Dispatch {
                 self.services.metadata.departures(),
             ),
             has_shares: false,
+            has_begun_login: false,
             admin_client: AdminClient::new(self.services.metadata.departures()),
             software: (!is_node).then(|| self.services.metrics.clients.connected()),
         }
@@ -273,6 +283,10 @@ impl Service for Dispatch {
                 Route::Close(reason) => return Outcome::Close(reason.to_owned()),
                 Route::Login => {
                     let outcome = Box::pin(self.log_in(login, frame, began)).await;
+                    session.has_begun_login = login.limits().awaiting_login;
+                    if !session.has_begun_login {
+                        self.services.metrics.logins.admitted(&session.listener);
+                    }
                     session.principal = login.principal().clone();
                     session.is_node = false;
                     session.listed.update(|connection| {
@@ -312,23 +326,53 @@ impl Service for Dispatch {
         let mut cx = self.context(session, header.client_id);
         cx.api = Some(row.api);
         cx.library = session.library;
-        if !self.limits(session).awaiting_login {
+        let limits = self.limits(session);
+        if !limits.awaiting_login {
             cx.meter = cx.start_meter(&session.pause, (&request, version), size, began);
         }
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.
         let call = Box::pin(handlers::call(&cx, request, version, correlation_id));
         let outcome = timed(cx.meter.as_deref(), call).await;
-        match outcome {
-            Outcome::Later(pending) => Outcome::Later(Box::pin(async move {
-                let outcome = pending.await;
-                metrics.request(row.api).ended(began, &outcome);
-                outcome
-            })),
-            outcome => {
-                metrics.request(row.api).ended(began, &outcome);
-                outcome
+        let usage = cx.usage.take();
+        if let Some(usage) = &usage {
+            let paused_from = limits.paused_until.map_or(began, |until| until.max(began));
+            let paused_until = cx.meter.as_ref().and_then(|_| session.pause.until());
+            let throttled = paused_until.map(|until| until.saturating_duration_since(paused_from));
+            let counts = ClientCounts {
+                requests: 1,
+                bytes_in: size as u64,
+                throttled_ms: throttled.map_or(0, |time| time.as_millis() as u64),
+                ..ClientCounts::default()
+            };
+            usage.add(began, counts);
+        }
+        let ended = move |outcome: Outcome| {
+            metrics.request(row.api).ended(began, &outcome);
+            match (usage, &outcome) {
+                (Some(usage), Outcome::Reply(response)) => {
+                    let bytes_out = response.size() as u64;
+                    usage.add(
+                        began,
+                        ClientCounts {
+                            bytes_out,
+                            ..ClientCounts::default()
+                        },
+                    );
+                }
+                // A failed Produce has recorded its own error.
+                (Some(usage), Outcome::Close(_)) if row.api != ApiKey::Produce => {
+                    usage.failed(row.api, CLOSED)
+                }
+                _ => {}
             }
+            outcome
+        };
+        match outcome {
+            Outcome::Later(pending) => {
+                Outcome::Later(Box::pin(async move { ended(pending.await) }))
+            }
+            outcome => ended(outcome),
         }
     }
 
@@ -371,6 +415,10 @@ impl Service for Dispatch {
         let metrics = &self.services.metrics;
         metrics.connections.dec();
         metrics.listeners.connections(&session.listener).dec();
+        if session.has_begun_login {
+            let error = ErrorCode::SaslAuthenticationFailed.name();
+            session.listed.usage.failed(ApiKey::SaslAuthenticate, error);
+        }
         if session.has_shares {
             let connection = (Arc::clone(&session.listener), session.connection);
             self.services.share_sessions.disconnected(&connection);

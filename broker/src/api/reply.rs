@@ -14,6 +14,7 @@ use kuorum_transport::{FilePart, Outcome, Response};
 
 use crate::api::quotas::{Meter, timed};
 use crate::metrics::ErrorCounts;
+use crate::metrics::client_usage::UsageCounter;
 use crate::replicas::disk_threads::run_briefly_blocking;
 
 /// The result of a handler.
@@ -97,10 +98,18 @@ pub fn encode<A: IntoReply>(
     version: i16,
     correlation_id: i32,
     errors: ErrorCounts,
+    usage: Option<Arc<UsageCounter>>,
     reply: A,
 ) -> Outcome {
     let respond = move |response: &A::Response, ranges: Vec<Option<FileRange>>| {
-        response.errors(&mut |code| errors.count(code));
+        let mut first_error = None;
+        response.errors(&mut |code| {
+            errors.count(code);
+            first_error.get_or_insert(code);
+        });
+        if let Some((usage, code)) = usage.as_ref().zip(first_error) {
+            usage.response_failed(api, code, response);
+        }
         let gaps = ranges.iter().map(|range| range.as_ref().map(|it| it.size));
         match frame::encode_response_with_gaps(version, correlation_id, response, gaps.collect()) {
             Ok(mut runs) => {

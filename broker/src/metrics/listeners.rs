@@ -95,11 +95,21 @@ impl Listeners {
     }
 
     pub(crate) fn report(&self) -> Vec<ListenerReport> {
-        let report = |(name, limit): &(String, ConnectionLimit)| ListenerReport {
-            name: name.clone(),
-            connections: self.connections(name).get().try_into().unwrap_or(0),
-            limit: limit.max as u64,
-            advice: limit.advice.to_owned(),
+        let certificates = self.certificates.lock();
+        let report = |(name, limit): &(String, ConnectionLimit)| {
+            let stores = certificates.iter().find(|(listener, _)| listener == name);
+            let status = stores
+                .map(|(_, stores)| stores.status())
+                .unwrap_or_default();
+            ListenerReport {
+                name: name.clone(),
+                connections: self.connections(name).get().try_into().unwrap_or(0),
+                limit: limit.max as u64,
+                advice: limit.advice.to_owned(),
+                lacks_issuer: status.lacks_issuer,
+                unusable_issuer: status.unusable_issuer,
+                ..ListenerReport::default()
+            }
         };
         self.limits.lock().iter().map(report).collect()
     }

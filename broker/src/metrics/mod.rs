@@ -6,6 +6,7 @@
 //! Invariant: no histogram has a topic or partition label.
 
 pub mod activity;
+pub mod client_usage;
 pub mod clients;
 pub mod connections;
 pub mod histogram;
@@ -150,7 +151,7 @@ struct ErrorLabel {
 }
 
 /// The error label for a request that closed the connection instead of getting a response.
-const CLOSED: &str = "CONNECTION_CLOSED";
+pub(crate) const CLOSED: &str = "CONNECTION_CLOSED";
 
 /// Counts the error codes in the responses of one API.
 #[derive(Clone, Debug)]

@@ -17,6 +17,7 @@ pub struct Traffic {
     pub(crate) bytes_out: Counter,
     pub(crate) messages_in: Counter,
     pub(crate) messages_out: Counter,
+    pub(crate) failed_produces: Counter,
 }
 
 /// The traffic of the topics that have a replica here.
@@ -38,6 +39,13 @@ impl Traffic {
 }
 
 impl Topics {
+    /// Counts a partition that refused a batch, if its topic has a replica here.
+    pub fn produce_failed(&self, topic: TopicId) {
+        if let Some(traffic) = self.0.lock().get(&topic).and_then(Weak::upgrade) {
+            traffic.failed_produces.inc();
+        }
+    }
+
     /// Returns a topic's traffic counters, creating them if needed. This table holds only a weak
     /// reference, so the counters live as long as one of the topic's replicas holds them.
     pub fn of(&self, topic: TopicId) -> Arc<Traffic> {

@@ -60,7 +60,7 @@ impl From<Vec<Bytes>> for Response {
 
 impl Response {
     /// Returns the size on the wire, in bytes.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         let size = |parts: &[Bytes]| parts.iter().map(Bytes::len).sum::<usize>();
         let files = self.files.iter();
         let rest = files.map(|(file, after)| file.size() + size(after));

@@ -9,6 +9,7 @@ const PATHS = {
   history: `${CIRCLE}M8 4.75V8l2.25 1.5`,
   topics: 'M2 5l6-3 6 3-6 3zM2 8l6 3 6-3M2 11l6 3 6-3',
   groups: 'M2 8h4m0 0l3-4.5h5M6 8h8M6 8l3 4.5h5',
+  clients: 'M2 3h12v7.5H2zM8 10.5v3M5 13.5h6',
   transactions: 'M2.5 5h11L11 2.5M13.5 11h-11L5 13.5',
   salvage: 'M2 3h12v3H2zM3 6v7h10V6M6.5 9h3',
   brokers: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1',

@@ -15,6 +15,7 @@ const MENU = [
   ['history', 'History', '/history'],
   ['topics', 'Topics', '/topics'],
   ['groups', 'Groups', '/groups'],
+  ['clients', 'Clients', '/clients'],
   ['transactions', 'Transactions', '/transactions'],
   ['salvage', 'Salvage', '/salvage'],
   ['brokers', 'Brokers', '/brokers'],

@@ -296,7 +296,7 @@ impl SaslLogin {
 fn respond(services: &BrokerServices, header: &RequestHeader, response: impl IntoReply) -> Outcome {
     let (api, version) = (header.api_key, header.api_version);
     let errors = services.metrics.errors(api);
-    encode(api, version, header.correlation_id, errors, response)
+    encode(api, version, header.correlation_id, errors, None, response)
 }
 
 fn now(services: &BrokerServices) -> i64 {

@@ -98,7 +98,7 @@ macro_rules! api_table {
                     );
                     let reply = throttled(cx.meter.as_ref(), reply);
                     let errors = cx.metrics.errors(ApiKey::$api);
-                    encode(ApiKey::$api, version, correlation_id, errors, reply)
+                    encode(ApiKey::$api, version, correlation_id, errors, cx.usage.clone(), reply)
                 })+
                 // Reached only if the protocol crate decodes an API that has no row here.
                 #[allow(unreachable_patterns)]

@@ -5,6 +5,7 @@ pub(crate) mod archive;
 pub(crate) mod balancer;
 pub(crate) mod bench;
 pub(crate) mod brokers;
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod configs;

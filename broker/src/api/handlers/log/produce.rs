@@ -12,7 +12,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
 use kuorum_metadata::rpc::activity::TrafficCounts;
+use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::message::Message;
 use kuorum_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceResponse,
@@ -114,7 +116,16 @@ pub async fn produce(
         Some(Acks::None) => match outcome.first_error() {
             // With `acks=0` there is no response, so closing the connection is the only error
             // signal.
-            Some(error) => Reply::Close(format!("a produce with acks=0 failed: {error}")),
+            Some(error) => {
+                if !outcome.waits() {
+                    let (response, mut code) = (outcome.settled().build_response(cx), None);
+                    response.errors(&mut |found| code = code.or(Some(found)));
+                    if let Some((usage, code)) = cx.usage.as_ref().zip(code) {
+                        usage.response_failed(ApiKey::Produce, code, &response);
+                    }
+                }
+                Reply::Close(format!("a produce with acks=0 failed: {error}"))
+            }
             None => Reply::Silent,
         },
         _ if outcome.waits() => {
@@ -593,6 +604,8 @@ impl Settled {
                         Err(error) => {
                             failed += 1;
                             count_failure(cx, topic.allowed.map(|id| *id));
+                            let known = image.topic(&topic.name).map(|known| known.id);
+                            cx.metrics.topics.produce_failed(known.unwrap_or(topic.id));
                             let mut response =
                                 error.to_response(index, &image, &cx.listener, &mut endpoints);
                             if let Some(id) = topic.allowed
