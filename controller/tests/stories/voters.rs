@@ -83,6 +83,10 @@ async fn one_grows_to_five_and_a_voter_that_slept_follows_a_leader_it_never_knew
     cluster.create_topic("later", 1, 1).await;
     cluster.start_one(3).await;
     caught_up(&cluster).await;
+    // The status comes from openraft's metrics, which it publishes before it takes the next entry,
+    // but possibly after the image.
+    cluster.create_topic("latest", 1, 1).await;
+    caught_up(&cluster).await;
     let woken = cluster.running[&3].quorum();
     assert!(woken.status().voters.keys().eq(&[3, 4, 5]));
     assert!(woken.image().topic("later").is_some());
