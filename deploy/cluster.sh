@@ -314,10 +314,11 @@ cluster_is_healthy() {
     done
     for n in "${NODES[@]}"; do
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null | tr -d ' \r\n') || continue
-        # Waiting cures neither ACLs without certificates nor a share group's failed records.
+        # Waiting cures neither a security setting nor an application's problem.
         [[ $body == *'"healthy":'* ]] || continue
         grep -o '"code":"[A-Z_]*"' <<<"${body%%\"notes\":*}" |
-            grep -Ev 'NODE_PORTS_OPEN|SHARE_KEYS_BLOCKED|DEAD_LETTERS_FAILING' >/dev/null && continue
+            grep -Ev -e 'NODE_PORTS_OPEN|TRUST_STORE_UNUSABLE|LOGINS_FAILING' \
+                -e 'SHARE_KEYS_BLOCKED|DEAD_LETTERS_FAILING|MIRROR_SOURCE_GREW|MIRROR_GROUP_CONFLICT' >/dev/null && continue
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/brokers 2>/dev/null | tr -d ' \r\n') || continue
         [ "$(grep -o '"state":"active"' <<<"$body" | wc -l)" -ge "$(members | grep -c broker)" ] && return 0
     done

@@ -162,8 +162,10 @@ declare namespace Api {
   }
   type BlockedRecord = {
     deliveries: number
+    key?: string | null
     offset: number
     rejected: boolean
+    retrying?: boolean
   }
   type Broker = {
     broker_epoch: number
@@ -198,6 +200,32 @@ declare namespace Api {
     source: MirrorSource
     topics?: Array<string> | null
   }
+  type ClientCounts = {
+    bytes_in: number
+    bytes_out: number
+    connections: number
+    failed_requests: number
+    requests: number
+    throttled_ms: number
+  }
+  type ClientError = {
+    at_ms: number
+    error: string
+    request: string
+    topic?: string | null
+  }
+  type ClientTotal = {
+    addresses: Array<string>
+    client_id?: string | null
+    connections: number
+    principal: string
+    usage?: null | ClientUsage
+  }
+  type ClientUsage = {
+    last_error?: null | ClientError
+    per_minute: ClientCounts
+    total: ClientCounts
+  }
   type ConfigEntry = {
     default?: string | null
     doc?: string
@@ -227,10 +255,12 @@ declare namespace Api {
     principal: string
     since_ms: number
     software?: string | null
+    usage?: null | ClientUsage
   }
   type ConnectedClients = {
     items: Array<ConnectedClient>
     omitted: number
+    totals?: Array<ClientTotal>
     unreachable_brokers: Array<number>
   }
   type CreateAcls = {
@@ -441,6 +471,7 @@ declare namespace Api {
     committed_at_ms?: number | null
     committed_offset?: number | null
     end_offset?: number | null
+    expired_offsets?: number | null
     lag?: number | null
     lag_estimated?: boolean
     lag_ms?: number | null
@@ -478,17 +509,23 @@ declare namespace Api {
     reasons: Array<HealthReason>
   }
   type HealthNote = {
+    caused_by?: string | null
     code: string
     count: number
+    fault?: string | null
     meaning: string
     sample: Array<string>
+    severity?: string | null
   }
   type HealthReason = {
     cause: string
+    caused_by?: string | null
     code: string
     count: number
     cure: string
+    fault?: string | null
     sample: Array<string>
+    severity?: string | null
   }
   type ImportUsers = {
     credentials: Array<ImportedCredential>
@@ -920,6 +957,7 @@ declare namespace Api {
     base64?: string | null
     decode_error?: string | null
     decoded?: null | DecodedData
+    formatted?: string | null
     hex?: string | null
     size: number
     text?: string | null
@@ -938,6 +976,7 @@ declare namespace Api {
   }
   type RecordProduced = {
     dry_run: boolean
+    is_original_partition?: boolean
     offset?: number | null
     partition: number
     timestamp: number
@@ -1166,10 +1205,13 @@ declare namespace Api {
     blocked_keys: number
     dead_letter_error?: string | null
     delivery_error?: string | null
+    discarded?: number
+    expired_locks?: number
     full_window?: null | FullWindow
     in_flight?: number | null
     pending_dead_letters: number
     retention_left_ms?: number | null
+    retrying_keys?: number
     waiting?: number | null
   }
   type ShareSummary = {
@@ -1194,6 +1236,7 @@ declare namespace Api {
     obstacles: Array<HealthReason>
     roles: Array<NodeRole>
     safe: boolean
+    unused_listeners?: Array<string>
   }
   type StopChecks = {
     items: Array<StopCheck>

@@ -275,6 +275,7 @@ impl Controller {
             replays: replays.clone(),
             mirrors: mirrors.clone(),
             activity,
+            health_gauge: Default::default(),
             broker_client: broker_client.clone(),
             client: controller_client(),
             certificates: certificates.clone(),

@@ -18,6 +18,9 @@ use crate::subscription::{self, CONSUMER};
 /// `TRACKED_REBALANCES` times within this period.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 
+/// How long a new group may take for its first commit.
+const FIRST_COMMIT_MS: i64 = 60_000;
+
 /// A summary of one group.
 #[derive(Clone, Debug)]
 pub struct Overview {
@@ -37,6 +40,8 @@ pub struct Overview {
     pub subscriptions: Option<BTreeSet<String>>,
     /// The member that reads each partition.
     pub readers: BTreeMap<(String, i32), String>,
+    /// If the group has had members but no offsets: since when, and the topics that they read.
+    pub uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 
 /// Why a group is considered stuck.
@@ -92,6 +97,10 @@ impl<T> Shard<T> {
             offsets: group.offsets.clone(),
             subscriptions,
             readers,
+            uncommitted: group
+                .uncommitted
+                .clone()
+                .filter(|_| group.offsets.is_empty()),
         }
     }
 }
@@ -124,6 +133,17 @@ impl Overview {
     pub fn has_left(&self, topic: &str) -> bool {
         let subscriptions = self.subscriptions.as_ref();
         subscriptions.is_some_and(|topics| !topics.contains(topic))
+    }
+
+    /// Returns the topics that members have read for a while without ever committing.
+    pub fn never_committed(&self, now: Timestamp) -> impl Iterator<Item = &str> {
+        // Kafka's console consumer turns commits off for the groups that it names itself.
+        let is_by_design = self.group.starts_with("console-consumer-");
+        let overdue = self
+            .uncommitted
+            .iter()
+            .filter(move |(since, _)| !is_by_design && now.millis_since(*since) >= FIRST_COMMIT_MS);
+        overdue.flat_map(|(_, topics)| topics).map(String::as_str)
     }
 
     /// Whether the group is stuck. `unread` is the timestamp of its oldest unread record, if there
@@ -250,6 +270,7 @@ mod tests {
                 offsets,
                 subscriptions: None,
                 readers: BTreeMap::new(),
+                uncommitted: None,
             };
             let found = overview.stuck(unread.map(ago), now);
             assert_eq!(

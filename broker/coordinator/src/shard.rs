@@ -231,6 +231,11 @@ impl<T> Shard<T> {
 
     fn take(&mut self, id: &str, step: Step<T>, fx: &mut Effects<T>) {
         fx.responses.extend(step.responses);
+        if !step.rebalances.is_empty()
+            && let Some(group) = self.groups.get_mut(id)
+        {
+            group.note_rebalance();
+        }
         let rebalances = step.rebalances.into_iter();
         fx.events
             .extend(rebalances.map(|rebalance| (id.to_owned(), rebalance)));

@@ -52,16 +52,19 @@ async fn report(services: WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();
     };
+    Json(current_report(&services)).into_response()
+}
+
+pub(super) fn current_report(services: &HttpServices) -> ArchiveReport {
     let problems = services.archive.problems();
     let listed = problems.iter().take(MAX_PROBLEMS).map(|it| {
         let text = format!("{}: {}", it.activity, it.cause);
         (it.topic_id, it.partition, text)
     });
-    let report = ArchiveReport {
+    ArchiveReport {
         url: services.config.archive.url.clone(),
         problems: listed.collect(),
         omitted: problems.len().saturating_sub(MAX_PROBLEMS),
         refills: services.archive.refills(),
-    };
-    Json(report).into_response()
+    }
 }

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 use super::group_watch::GroupWatch;
 use super::in_sync::{InSync, Reachable};
@@ -19,6 +20,8 @@ use crate::api::services::BrokerServices;
 pub(crate) struct HttpServices {
     pub broker: Arc<BrokerServices>,
     pub group_watch: Arc<GroupWatch>,
+    /// Held while a thread lists stray logs, so that a hung disk takes only that thread.
+    pub stray_listing: Arc<Semaphore>,
     pub in_sync: InSync,
     pub reachable: Reachable,
     pub plaintext_nodes: Option<Arc<PlaintextNodes>>,

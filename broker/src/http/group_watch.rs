@@ -11,6 +11,7 @@ mod change;
 mod copy;
 pub mod http;
 mod leaders;
+mod notes;
 mod report;
 mod shares;
 #[cfg(test)]
@@ -24,14 +25,17 @@ use kuorum_admin_api::GroupDetail;
 use kuorum_coordinator::{GroupDescription, Overview};
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex};
+use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex, TopicId};
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
+use crate::api::share_session::ShareSessions;
+use crate::config::BrokerConfig;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::shares::groups::ShareGroups;
@@ -69,7 +73,11 @@ pub struct GroupWatch {
     share_groups: Arc<ShareGroups>,
     share_state: Arc<StateClient>,
     shares: Arc<SharePartitions>,
+    share_sessions: Arc<ShareSessions>,
+    config: Arc<BrokerConfig>,
     leaders: Leaders,
+    /// Since when each share group has lacked its state in a topic.
+    uninitialized: Mutex<BTreeMap<(String, TopicId), Monotonic>>,
     /// Signals that a caller wants a fresh snapshot of the groups.
     wake: Notify,
     last: watch::Sender<Option<Arc<Survey>>>,
@@ -94,6 +102,9 @@ impl GroupWatch {
             share_groups: Arc::clone(&services.share_groups),
             share_state: Arc::clone(&services.share_state),
             shares: Arc::clone(&services.shares),
+            share_sessions: Arc::clone(&services.share_sessions),
+            config: Arc::clone(&services.config),
+            uninitialized: Mutex::default(),
             wake: Notify::new(),
             last: watch::Sender::default(),
         }
@@ -106,6 +117,7 @@ impl GroupWatch {
             () = stop.cancelled() => {}
             () = Box::pin(self.take_surveys()) => {}
             () = Box::pin(self.resume_letters()) => {}
+            () = Box::pin(self.find_stalled_members()) => {}
         }
     }
 
@@ -159,8 +171,9 @@ impl GroupWatch {
             );
         });
         let queries: Vec<OffsetsQuery> = overviews.iter().flat_map(report::queries).collect();
-        let (answers, (shares, mut silent)) = tokio::join!(
+        let (answers, mut waiting, (shares, mut silent)) = tokio::join!(
             self.leaders.ask(&queries),
+            self.never_committed(&overviews),
             self.share_reports(&share_groups)
         );
         silent.extend(answers.silent);
@@ -170,7 +183,8 @@ impl GroupWatch {
         // report can take the next ones from this iterator.
         let mut places = answers.places.into_iter();
         let groups = overviews.into_iter().map(|group| {
-            let report = Report::new(&group, || places.next().flatten(), now);
+            let mut report = Report::new(&group, || places.next().flatten(), now);
+            report.never_committed = waiting.remove(&group.group).unwrap_or_default();
             (group.group, report)
         });
         Survey {
@@ -179,6 +193,35 @@ impl GroupWatch {
             groups: groups.chain(shares).collect(),
             silent,
         }
+    }
+
+    /// Returns, by group and topic, the offsets that wait for members that have never committed.
+    async fn never_committed(
+        &self,
+        groups: &[Overview],
+    ) -> BTreeMap<String, BTreeMap<String, i64>> {
+        let (image, now) = (self.leaders.metadata.image(), self.clock.wall());
+        let (mut readers, mut queries) = (Vec::new(), Vec::new());
+        for group in groups {
+            for topic in group
+                .never_committed(now)
+                .filter_map(|name| image.topic(name))
+            {
+                for index in topic.partitions.keys() {
+                    readers.push(&group.group);
+                    queries.push(OffsetsQuery::new(&topic.name, *index));
+                }
+            }
+        }
+        let logs = self.leaders.ask(&queries).await.places;
+        let mut waiting = BTreeMap::<String, BTreeMap<String, i64>>::new();
+        for ((group, query), log) in readers.into_iter().zip(queries).zip(logs) {
+            if let Some(log) = log.filter(|log| log.start < log.end) {
+                let topics = waiting.entry(group.clone()).or_default();
+                *topics.entry(query.topic).or_default() += log.end.0 - log.start.0;
+            }
+        }
+        waiting
     }
 
     /// Returns a group's current state, with its members and partitions.

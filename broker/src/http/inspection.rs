@@ -11,6 +11,7 @@ mod retention;
 mod scan;
 mod schemas;
 mod stored;
+mod substring;
 mod truncate;
 mod view;
 mod worker;
@@ -205,7 +206,13 @@ async fn settings(State(services): WeakServices) -> Response {
 
 async fn clients(State(services): WeakServices) -> Response {
     match services.upgrade() {
-        Some(services) => Json(services.metrics.open_connections.report()).into_response(),
+        Some(services) => Json(
+            services
+                .metrics
+                .open_connections
+                .report(services.clock.wall(), &services.metadata.image()),
+        )
+        .into_response(),
         None => shutting_down(),
     }
 }

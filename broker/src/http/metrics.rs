@@ -124,7 +124,7 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     gauges
         .share_memory
         .set(services.shares.memory_bytes() as i64);
-    for (code, count) in super::security_report(services).counts(services.clock.wall()) {
+    for (code, count) in super::health::security_report(services).counts(services.clock.wall()) {
         gauges
             .security_findings
             .get_or_create(&[("code", code)])
@@ -148,6 +148,11 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     );
     let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("kuorum_build", "Build information", build);
+    let node = [
+        ("node_id", services.membership.id.to_string()),
+        ("role", "broker".to_owned()),
+    ];
+    registry.register("kuorum_node", "The node's id and role", Info::new(node));
     // Chaos tests compare this hash between processes, to check that they have the same metadata.
     // Production builds omit it, because it is too expensive to compute at every scrape.
     #[cfg(feature = "chaos")]

@@ -5,7 +5,7 @@ use std::sync::Weak;
 use axum::extract::State;
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
-use kuorum_metadata::rpc::mirror::PATH_MIRRORS;
+use kuorum_metadata::rpc::mirror::{MirrorReport, PATH_MIRRORS};
 
 use super::common::{HttpServices, WeakServices, shutting_down};
 
@@ -17,11 +17,15 @@ async fn mirrors(State(services): WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();
     };
+    Json(reports(&services)).into_response()
+}
+
+pub(super) fn reports(services: &HttpServices) -> Vec<MirrorReport> {
     let (image, now) = (services.metadata.image(), services.clock.now());
     let mut replicas = services.replicas.all();
     replicas.retain(|hosted| image.mirror_topic(hosted.topic_id).is_some() && !hosted.hangs());
     let reports = replicas
         .iter()
         .filter_map(|hosted| hosted.with(|partition, _| partition.mirror_report(now)));
-    Json(reports.collect::<Vec<_>>()).into_response()
+    reports.collect()
 }

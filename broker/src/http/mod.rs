@@ -10,6 +10,7 @@ mod archive_points;
 mod common;
 mod group_watch;
 mod guard;
+mod health;
 mod in_sync;
 mod inspection;
 mod inventory;
@@ -30,11 +31,9 @@ use axum::middleware::{from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{
-    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_COMMITTED_TRUNCATIONS, PATH_EPOCHS,
-    PATH_LISTENERS, PATH_PARTITIONS, PATH_SECURITY, PATH_STRAYS, PartitionReport, PartitionsQuery,
-    ReplicaReport, StrayLog,
+    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_PARTITIONS,
+    PartitionReport, PartitionsQuery, ReplicaReport,
 };
-use kuorum_metadata::rpc::security::{FailedConnection, SecurityReport};
 use kuorum_process::Supervisor;
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::Accepting;
@@ -42,6 +41,7 @@ use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, OptionalCheck, ReadyQuery, ServeOptions};
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::tls::Acceptor;
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -74,12 +74,13 @@ pub(crate) fn start<L: Accepting>(
     let services = Arc::new(HttpServices {
         broker: Arc::clone(services),
         group_watch,
+        stray_listing: Arc::new(Semaphore::new(1)),
         in_sync: InSync::default(),
         reachable: Reachable::default(),
         plaintext_nodes: PlaintextNodes::new(services),
     });
     let listener = &services.config.http;
-    for warning in security_report(&services).warnings(services.clock.wall()) {
+    for warning in health::security_report(&services).warnings(services.clock.wall()) {
         tracing::warn!("{warning}");
     }
     let options = ServeOptions {
@@ -115,11 +116,8 @@ fn router(
     let internal = Router::new()
         .route(PATH_PARTITIONS, get(partitions))
         .route(PATH_EPOCHS, get(epochs))
-        .route(PATH_LISTENERS, get(listeners))
-        .route(PATH_STRAYS, get(strays))
-        .route(PATH_COMMITTED_TRUNCATIONS, get(committed_truncations))
         .route(PATH_AUDIT, get(audit))
-        .route(PATH_SECURITY, get(security))
+        .merge(health::routes())
         .merge(inventory::routes())
         .merge(archive_check::routes())
         .merge(mirrors::routes())
@@ -200,77 +198,10 @@ async fn partition_metrics(
     format.response(text)
 }
 
-/// Each listener's open connections and their limit.
-async fn listeners(State(services): WeakServices) -> Response {
-    match services.upgrade() {
-        Some(services) => Json(services.metrics.listeners.report()).into_response(),
-        None => shutting_down(),
-    }
-}
-
 /// The recent failed logins and denied requests.
 async fn audit(State(services): WeakServices) -> Response {
     match services.upgrade() {
         Some(services) => Json(services.audit.recent_refusals()).into_response(),
-        None => shutting_down(),
-    }
-}
-
-/// Reports how this broker's listeners are secured and the state of its TLS certificates, for the
-/// controllers' health check.
-async fn security(State(services): WeakServices) -> Response {
-    let read = |it: Arc<HttpServices>| (security_report(&it), it.plaintext_nodes.clone());
-    let Some((mut report, plaintext_nodes)) = services.upgrade().map(read) else {
-        return shutting_down();
-    };
-    if let Some(nodes) = plaintext_nodes
-        && let Some(node) = nodes.find().await
-    {
-        let listener = format!("HTTP, until {node} is upgraded and has a certificate,");
-        report.open_listeners.push(listener);
-    }
-    Json(report).into_response()
-}
-
-fn security_report(services: &BrokerServices) -> SecurityReport {
-    let config = &services.config;
-    let listeners = config.listeners.iter().chain([&config.http]);
-    let state = &services.metrics.listeners;
-    let failures = state.probes.failures().into_iter();
-    let failures = failures.map(|it| FailedConnection {
-        node: it.node,
-        error: it.error,
-        is_rejected: it.is_rejected,
-    });
-    SecurityReport {
-        failed_connections: failures.collect(),
-        missing_issuer_keys: services.authenticator.keys.missing(),
-        ..SecurityReport::new(listeners, &config.security, state.certificates())
-    }
-    .with_brokers(services.metadata.image().brokers().count())
-}
-
-/// Lists stray logs: logs with records that the broker no longer uses, but keeps until an operator
-/// removes them. The directories are read on each request, so a removed log is no longer reported.
-async fn strays(State(services): WeakServices) -> Response {
-    let Some(services) = services.upgrade() else {
-        return shutting_down();
-    };
-    let listed = tokio::task::spawn_blocking(move || services.replicas.log_dirs().strays()).await;
-    let Ok(Ok(strays)) = listed else {
-        let refusal = "the log directories cannot be listed\n";
-        return (StatusCode::INTERNAL_SERVER_ERROR, refusal).into_response();
-    };
-    let strays = strays.into_iter().map(|stray| StrayLog {
-        path: stray.path,
-        topic_id: stray.topic_id,
-    });
-    Json(strays.collect::<Vec<_>>()).into_response()
-}
-
-async fn committed_truncations(State(services): WeakServices) -> Response {
-    match services.upgrade() {
-        Some(services) => Json(services.salvage.committed_truncations()).into_response(),
         None => shutting_down(),
     }
 }

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use kuorum_metadata::rpc::damage::{PATH_DAMAGE, PATH_REPAIR};
+use kuorum_metadata::rpc::damage::{DamageReport, PATH_DAMAGE, PATH_REPAIR};
 
 use super::common::{HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster};
 use crate::replicas::repair::{self, RepairRequest};
@@ -25,11 +25,15 @@ async fn damage(services: WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();
     };
+    Json(reports(&services)).into_response()
+}
+
+pub(super) fn reports(services: &HttpServices) -> Vec<DamageReport> {
     let all = services.replicas.all();
     let mut reports: Vec<_> = all.iter().filter_map(|it| repair::report(it)).collect();
     reports.sort_by_key(|report| report.damaged_at.is_none());
     reports.truncate(MAX_REPORTS);
-    Json(reports).into_response()
+    reports
 }
 
 async fn answer(

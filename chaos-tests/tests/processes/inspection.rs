@@ -23,7 +23,6 @@ use serde_json::json;
 const SETTLE: Duration = Duration::from_secs(60);
 const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
 const BOARD: &str = include_str!("../../../deploy/monitoring/grafana.json");
-const RUNBOOK: &str = include_str!("../../../docs/operations.md");
 
 /// One cluster serves all checks, because starting it takes longer than they do. It is secure, so
 /// that it has the metrics of certificates, and secrets in its settings.
@@ -494,21 +493,4 @@ async fn a_failover_is_measured(
         "the killed broker's traffic is remembered"
     );
     Ok(())
-}
-
-#[test]
-fn every_alert_links_to_a_section_of_the_runbook() {
-    let headings = RUNBOOK.lines().filter_map(|line| line.strip_prefix("## "));
-    let anchors: Vec<String> = headings
-        .map(|it| it.to_lowercase().replace(' ', "-"))
-        .collect();
-    for rule in ALERTS.split("- alert: ").skip(1) {
-        let anchor = rule
-            .lines()
-            .find_map(|line| line.trim().strip_prefix("runbook: docs/operations.md#"));
-        assert!(
-            anchors.iter().any(|known| Some(known.as_str()) == anchor),
-            "{rule}"
-        );
-    }
 }

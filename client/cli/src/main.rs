@@ -30,8 +30,8 @@ use kuorum_client::{ConsumerConfig, ProducerConfig};
 
 use crate::command_config::CommandConfig;
 use crate::commands::{
-    acls, archive, balancer, bench, brokers, cluster, completion, configs, consume, dev, doctor,
-    dump_log, elect_leaders, events, features, groups, mirrors, produce, quorum, quotas,
+    acls, archive, balancer, bench, brokers, clients, cluster, completion, configs, consume, dev,
+    doctor, dump_log, elect_leaders, events, features, groups, mirrors, produce, quorum, quotas,
     reassignments, salvage, security, status, topics, transactions, users, whoami,
 };
 use crate::failure::{Exit, Failure};
@@ -182,6 +182,8 @@ enum Command {
     /// List, set and delete client quotas
     #[command(subcommand)]
     Quotas(quotas::Quotas),
+    /// Show each client's traffic, throttling and last error, the busiest first
+    Clients(clients::Clients),
     /// Show who you are logged in as
     Whoami,
     /// List, describe, drain and unregister brokers
@@ -296,7 +298,8 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
     match (error.kind(), argument) {
         (ErrorKind::UnknownArgument, "--bootstrap-server" | "-b") => Some(
             "\nThis command uses the controllers, not the brokers: set --admin http://HOST:PORT or KUORUM_ADMIN. \
-             Only produce, consume, topics, groups, configs, doctor and bench take --bootstrap-server.",
+             Only produce, consume, topics, configs, doctor, bench and groups list, describe, reset and \
+             delete take --bootstrap-server.",
         ),
         (ErrorKind::UnknownArgument, "--topic" | "-t") if of_topics => {
             Some("\nThe topic's name is a positional argument: kuorum topics describe payments")
@@ -359,6 +362,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Users(command) => Box::pin(command.run(&global)).await,
         Command::Acls(command) => Box::pin(command.run(&global)).await,
         Command::Quotas(command) => Box::pin(command.run(&global)).await,
+        Command::Clients(command) => command.run(&global).await,
         Command::Whoami => whoami::run(&global).await,
         Command::Brokers(command) => command.run(&global).await,
         Command::Quorum(command) => Box::pin(command.run(&global)).await,

@@ -21,7 +21,7 @@ pub struct Health {
 }
 
 /// One reason why the cluster is unhealthy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HealthReason {
     /// A stable upper-case code, such as `LEADERLESS_PARTITIONS`.
     pub code: String,
@@ -33,6 +33,15 @@ pub struct HealthReason {
     pub cause: String,
     /// How to fix the problem.
     pub cure: String,
+    /// `critical` or `warning` for a problem, and `notice` or `info` for a note.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<String>,
+    /// Who is at fault: `cluster` or `application`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// The code of the problem that this is a consequence of, which is listed before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<String>,
 }
 
 /// A note in the health report about a deliberate setting or state. It does not make the cluster
@@ -47,4 +56,13 @@ pub struct HealthNote {
     pub sample: Vec<String>,
     /// An explanation of the note.
     pub meaning: String,
+    /// `critical` or `warning` for a problem, and `notice` or `info` for a note.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<String>,
+    /// Who is at fault: `cluster` or `application`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// The code of the problem that this is a consequence of, which is listed before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<String>,
 }

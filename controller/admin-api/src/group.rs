@@ -172,6 +172,9 @@ pub struct GroupPartition {
     /// is then unknown where the consumer will resume.
     #[serde(default)]
     pub past_end: bool,
+    /// How many offsets were deleted before a consumer group had read them. Omitted if none were.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_offsets: Option<i64>,
     /// The member that the partition is assigned to.
     pub member_id: Option<String>,
     /// Present for a share group if its stored state could be read. `committed_offset` is then the

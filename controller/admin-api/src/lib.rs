@@ -13,6 +13,7 @@ mod broker;
 mod client;
 mod cluster;
 mod config;
+mod data_format;
 pub mod durability;
 mod election;
 mod event;
@@ -60,9 +61,12 @@ pub use balancer::{
     Decommission, DecommissionState,
 };
 pub use broker::{Broker, BrokerState, ListenerAddress};
-pub use client::{ConnectedClient, ConnectedClients};
+pub use client::{
+    ClientCounts, ClientError, ClientTotal, ClientUsage, ConnectedClient, ConnectedClients,
+};
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, RetentionPreview};
+pub use data_format::DataFormat;
 pub use election::{
     ElectionOutcome, ElectionReport, ElectionRequest, ElectionType, Loss, TopicPartition,
 };
@@ -102,8 +106,8 @@ pub use reassignment::{
     ReassignmentReport, ReassignmentRequest,
 };
 pub use record::{
-    DecodedData, RecordData, RecordHeader, RecordQuery, RecordTransaction, SchemaFormat,
-    TopicRecord, TopicRecords,
+    DecodedData, RecordData, RecordFormats, RecordHeader, RecordQuery, RecordTransaction,
+    SchemaFormat, TopicRecord, TopicRecords,
 };
 pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,

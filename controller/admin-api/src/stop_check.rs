@@ -18,7 +18,8 @@ pub struct StopCheck {
     pub safe: bool,
     /// The reasons why stopping the node is unsafe. The codes `TOO_FEW_IN_SYNC` and
     /// `TOO_FEW_CONTROLLERS_UP` clear once other nodes catch up. `TOO_FEW_REPLICAS` and
-    /// `TOO_FEW_VOTERS` remain even when every node is up and in sync.
+    /// `TOO_FEW_VOTERS` remain even when every node is up and in sync. `OTHER_BROKER_REFUSES_LOGINS`
+    /// clears with that broker's first login.
     pub obstacles: Vec<HealthReason>,
     /// Whether the node is running and up to date: a broker's replicas are in sync, and a
     /// controller has applied the metadata log.
@@ -30,6 +31,9 @@ pub struct StopCheck {
     /// When the controller started, in epoch milliseconds by its own clock; `null` if it did not
     /// respond or does not report the time.
     pub controller_started_at_ms: Option<i64>,
+    /// The broker's listeners with TLS or SASL on which nobody has logged in since it started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused_listeners: Vec<String>,
 }
 
 impl StopCheck {

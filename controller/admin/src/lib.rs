@@ -50,6 +50,7 @@ use auth::{guard, login, permission, read_only, session};
 use http::problem::{ApiError, ProblemCode};
 pub use http::web_page::{PageFile, WebPage};
 use http::{context, ignored_input, openapi, relay, web_page};
+pub use routes::health::HealthGauge;
 use routes::mirrors::{checks, follow, rejoin, switch};
 use routes::{
     acls, annotations, archive, audit, balancer, blocked_keys, brokers, clients, configs,
@@ -80,6 +81,7 @@ pub struct Admin {
     pub mirrors: Mirrors,
     pub archive: Archive,
     pub activity: Activity,
+    pub health_gauge: HealthGauge,
     pub client: Client,
     pub certificates: Certificates,
     pub clock: Clock,
@@ -105,7 +107,7 @@ impl Admin {
 /// Returns the router for `admin.listener`.
 pub fn router(admin: Admin, page: &'static WebPage) -> Router {
     let check_metrics = middleware::from_fn_with_state(admin.clone(), permission::check_metrics);
-    Router::new()
+    let routes = Router::new()
         .nest(BASE_PATH, api(admin.clone()))
         .route("/", get(web_page::get).with_state(page))
         .route("/page/{*file}", get(web_page::get).with_state(page))
@@ -130,7 +132,10 @@ pub fn router(admin: Admin, page: &'static WebPage) -> Router {
             context::scope,
         ))
         .layer(middleware::map_response(guard::add_security_headers))
-        .with_state(admin)
+        .with_state(admin);
+    Router::new()
+        .fallback_service(routes)
+        .layer(middleware::map_request(http::dot_names::unescape))
 }
 
 /// Returns the router for requests forwarded by other controllers. It runs behind the quorum

@@ -14,6 +14,7 @@ pub mod command;
 pub mod config_def;
 pub mod delta;
 pub mod features;
+pub mod health;
 pub mod image;
 pub mod log_state;
 pub mod mirror;

@@ -8,13 +8,8 @@
 
 use kuorum_protocol::{BrokerId, DirectoryId, LeaderEpoch, PartitionIndex, QuorumId, TopicId};
 
+pub use crate::health::FOREIGN_QUORUM_ADVICE;
 use crate::image::MetadataImage;
-
-/// The advice shown to an operator when a broker's logs belong to another quorum.
-pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, stop the \
-    controllers and start them on their original metadata.log.dir, or recover the cluster and then \
-    restart the broker (docs/recovery.md). To start over without it, stop \
-    the broker, move the contents of its log.dirs elsewhere and format them again";
 
 /// The controller quorum that a broker's log directories belong to, as far as the directories' own
 /// contents show.

@@ -9,6 +9,7 @@ pub mod archive_check;
 pub mod archive_points;
 pub mod condition;
 pub mod damage;
+pub mod health;
 pub mod inspection;
 pub mod internal;
 pub mod inventory;

@@ -29,8 +29,11 @@ export const reasonList = reasons =>
     reasons.map(reason =>
       h(
         'li',
+        { class: reason.caused_by && 'consequence' },
         h(
           'div',
+          reason.caused_by && h('b', `Follows from: ${words(reason.caused_by).toLowerCase()}`),
+          reason.fault === 'application' && h('b', 'In an application'),
           h('h3', words(reason.code), h('span.count', number(reason.count))),
           !hasLongNames(reason) && sample(reason),
         ),
@@ -46,7 +49,8 @@ export const healthCard = source =>
   h(
     'section.card.health',
     loaded(source, ({ healthy, reasons, notes = [] }) => {
-      const verdict = healthy ? 'The cluster is healthy' : `The cluster has ${counted(reasons.length, 'problem')}`
+      const causes = new Set(reasons.map(reason => reason.caused_by ?? reason.code))
+      const verdict = healthy ? 'The cluster is healthy' : `The cluster has ${counted(causes.size, 'problem')}`
       // An old answer must not pass for the present state.
       const tone = source.isStale ? 'warn' : healthy ? 'good' : 'bad'
       return [
@@ -67,6 +71,7 @@ export const healthCard = source =>
         notes.length > 0 &&
           h(
             'details.notes',
+            { class: notes.some(({ severity }) => severity === 'notice') && 'noticed' },
             h('summary', `${counted(notes.length, 'note')}: ${notes.map(({ code }) => words(code)).join(', ')}`),
             notes.map(note => h('div', h('h3', words(note.code)), h('p', prose(note.meaning)), sample(note))),
           ),

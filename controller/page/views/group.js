@@ -120,6 +120,12 @@ const memberTable = ({ member_details }) =>
     },
   ])
 
+/** @param {Api.GroupDetail} group */
+function expiredNotice({ partitions }) {
+  const expired = partitions.reduce((sum, { expired_offsets }) => sum + (expired_offsets ?? 0), 0)
+  return expired > 0 && notice('warn', `Deleted before the group had read them: ${counted(expired, 'offset')}.`)
+}
+
 /** @param {string} name */
 export default function group(name) {
   /** @type {import('../lib/source.js').Source<Api.GroupDetail>} */
@@ -146,6 +152,7 @@ export default function group(name) {
     return [
       top,
       data.stuck && notice('warn', prose(data.stuck)),
+      expiredNotice(data),
       shareNotices(data),
       tiles([
         ['State', groupState(data)],

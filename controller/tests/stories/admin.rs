@@ -97,7 +97,16 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .json()
         .await
         .unwrap();
-    assert!(health.healthy, "{health:?}");
+    // Only the active controller would have nothing to say about the quorum. These brokers have no
+    // `http.listener`.
+    assert!(
+        health
+            .reasons
+            .iter()
+            .map(|it| &it.code)
+            .eq(["BROKERS_NOT_INSPECTED"]),
+        "{health:?}"
+    );
 
     // The controller reads partition offsets from the brokers over HTTP. This test's brokers have
     // no HTTP listener, so the offsets are unknown and the brokers are listed as unreachable.

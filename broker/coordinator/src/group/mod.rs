@@ -9,6 +9,7 @@ pub mod offsets;
 pub mod rebalance_history;
 pub mod share;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
@@ -70,6 +71,9 @@ pub struct Group<T> {
     /// As in Kafka, this lets a tool delete a group's offsets and still find the group when it goes
     /// on to delete the group itself.
     pub(crate) is_kept: bool,
+    /// When a group without offsets first had members, and the topics that they last subscribed to.
+    /// It outlasts members that fail before their first commit.
+    pub(crate) uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 
 impl<T> Group<T> {
@@ -80,12 +84,23 @@ impl<T> Group<T> {
             offsets: Offsets::default(),
             due: None,
             is_kept: false,
+            uncommitted: None,
         }
     }
 
     /// Whether the group has no members and no offsets.
     pub fn is_idle(&self) -> bool {
         self.offsets.is_empty() && self.members.is_idle()
+    }
+
+    /// Updates [`Self::uncommitted`] after a rebalance.
+    pub(crate) fn note_rebalance(&mut self) {
+        if !self.offsets.is_empty() {
+            self.uncommitted = None;
+        } else if let Some(topics) = self.members.subscriptions().filter(|it| !it.is_empty()) {
+            let since = self.uncommitted.take().map(|(since, _)| since);
+            self.uncommitted = Some((since.unwrap_or(self.members.since()), topics));
+        }
     }
 
     /// Removes members. Each is named by its id, or by its instance id.

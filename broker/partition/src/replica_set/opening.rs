@@ -198,7 +198,7 @@ impl<S: Shell> ReplicaSet<S> {
             let state = shell.with(&hosted, |replica, _| found.state(replica.log(), durability));
             states.insert(*topic_id, *index, state);
         }
-        let all_work = self.log_dirs.all_online();
+        let (all_work, mut missing) = (self.log_dirs.all_online(), Vec::new());
         for (topic, index, partition) in image.partitions() {
             if !partition.replicas.contains(&self.me) || self.get((topic.id, index)).is_some() {
                 continue;
@@ -211,12 +211,17 @@ impl<S: Shell> ReplicaSet<S> {
                 // that the metadata names for it, or the metadata names no directory and the log
                 // may have been in one that has failed.
                 Some(_) | None => {
-                    error!(target: LOGGER, topic = %topic.name, partition = index,
-                           "a replica's log is missing; it will be fetched from the leader");
+                    missing.push(format!("{}-{index}", topic.name));
                     LogState::Empty
                 }
             };
             states.insert(topic.id, index, state);
+        }
+        if !missing.is_empty() {
+            // One line, because a new disk lacks every replica.
+            let first = missing[..missing.len().min(10)].join(", ");
+            error!(target: LOGGER, replicas = missing.len(), first,
+                   "the logs of replicas are missing; they will be fetched from their leaders");
         }
         states
     }

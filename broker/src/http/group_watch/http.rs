@@ -23,14 +23,13 @@ use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, PATH_COPY_OFFSETS};
 use super::change::Reset;
 use super::leaders::OffsetsQuery;
 use super::shares::live::{LiveQuery, PATH_LIVE};
+use super::shares::stalled::PATH_FETCHING;
 use crate::http::common::{
     HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
 };
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
-/// Maximum number of share-partitions in a list of problems.
-const MAX_PROBLEMS: usize = 5_000;
 /// Maximum size of a request body. The largest bodies are other brokers' lists of partition offset
 /// queries.
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
@@ -46,6 +45,7 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_DELETE_GROUP, post(delete))
         .route(PATH_OFFSETS, post(places))
         .route(PATH_LIVE, post(share_partitions))
+        .route(PATH_FETCHING, post(fetching_members))
         .route(PATH_SHARE_PROBLEMS, get(share_problems))
         .route(PATH_UNBLOCK_KEYS, post(unblock))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -97,32 +97,7 @@ async fn share_problems(State(services): WeakServices) -> Response {
     let Some(survey) = services.group_watch.survey().await else {
         return survey_timed_out();
     };
-    let mut items = Vec::new();
-    for (name, group) in survey
-        .groups
-        .iter()
-        .filter(|it| it.1.summary.share.is_some())
-    {
-        for mut at in group.partitions.iter().cloned() {
-            let is_fine = at.share.as_mut().is_some_and(|it| {
-                it.blocked.truncate(1);
-                it.in_flight.is_some()
-                    && it.blocked_keys == 0
-                    && it.dead_letter_error.is_none()
-                    && it.delivery_error.is_none()
-                    && it.full_window.is_none()
-            });
-            if !is_fine && items.len() < MAX_PROBLEMS {
-                items.push((name, at));
-            }
-        }
-    }
-    Json(CoordinatorPage {
-        items,
-        partitions: survey.partitions.clone(),
-        unreachable_brokers: survey.silent.iter().copied().collect(),
-    })
-    .into_response()
+    Json(survey.share_problems()).into_response()
 }
 
 async fn share_partitions(
@@ -134,6 +109,16 @@ async fn share_partitions(
     };
     let queries: Vec<&LiveQuery> = queries.iter().collect();
     Json(services.group_watch.answer_live(&queries).await).into_response()
+}
+
+async fn fetching_members(
+    State(services): WeakServices,
+    Json(groups): Json<Vec<String>>,
+) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.group_watch.fetching_members(&groups)).into_response(),
+        None => shutting_down(),
+    }
 }
 
 async fn unblock(

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_metadata::rpc::internal::PATH_OFFSETS;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
@@ -85,9 +86,18 @@ pub(super) struct PartitionOffsets {
     pub unread_since: Option<Timestamp>,
     /// The offset of the first record at or after the queried timestamp, if any.
     pub at_time: Option<Offset>,
+    /// Whether the cluster has used transactions, whose markers take up offsets.
+    #[serde(default)]
+    pub may_have_markers: bool,
 }
 
 impl PartitionOffsets {
+    /// Returns how many offsets from `next` on have been deleted. A consumer that has read
+    /// everything can still be one marker behind.
+    pub fn deleted_from(self, next: Offset) -> Option<i64> {
+        Some(self.start.0 - next.0).filter(|deleted| *deleted > i64::from(self.may_have_markers))
+    }
+
     /// Returns the number of unread records from offset `next` onwards. `next` must be the
     /// committed offset that was sent in the query. If the leader sent no count, estimates it as
     /// the distance to the end offset.
@@ -328,6 +338,7 @@ impl Leaders {
                 unread: None,
                 unread_since: None,
                 at_time,
+                may_have_markers: image.topic(TRANSACTION_STATE).is_some(),
             };
             let remote = partition.remote_part().filter(|part| {
                 offsets_query.time.is_some() || offsets_query.next.is_some_and(|it| it < part.end)

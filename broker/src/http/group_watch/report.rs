@@ -21,6 +21,8 @@ pub struct Report {
     pub summary: Group,
     /// All partitions that have a committed offset or are assigned to a member.
     pub partitions: Vec<GroupPartition>,
+    /// The number of offsets in each topic that members read without ever having committed.
+    pub never_committed: BTreeMap<String, i64>,
 }
 
 /// Returns the partitions that have a committed offset or are assigned to a member.
@@ -96,6 +98,9 @@ fn progress(
         past_end: committed
             .zip(place)
             .is_some_and(|(committed, place)| committed.offset > place.end),
+        expired_offsets: (committed.zip(place))
+            .filter(|(committed, _)| !unsubscribed && committed.offset.0 >= 0)
+            .and_then(|(committed, place)| place.deleted_from(committed.offset)),
         member_id: group.readers.get(&(topic.to_owned(), partition)).cloned(),
         share: None,
     }
@@ -139,6 +144,7 @@ impl Report {
         Self {
             summary,
             partitions: readings,
+            never_committed: BTreeMap::new(),
         }
     }
 
@@ -266,6 +272,27 @@ mod tests {
                 .iter()
                 .map(|partition| (("t".to_owned(), *partition), "reader-1".to_owned()))
                 .collect(),
+            uncommitted: None,
+        }
+    }
+
+    #[test]
+    fn offsets_that_were_deleted_unread_are_counted_unless_they_may_be_a_marker() {
+        // The committed offset, whether transactions are in use, and the count. The log starts at 90.
+        for row @ (committed, may_have_markers, expected) in [
+            (0, true, Some(90)),
+            (89, false, Some(1)),
+            (89, true, None),
+            (90, false, None),
+            (-1, false, None),
+        ] {
+            let log = PartitionOffsets {
+                start: Offset(90),
+                may_have_markers,
+                ..place(90, None)
+            };
+            let report = Report::new(&overview(&[committed], &[]), || Some(log), NOW);
+            assert_eq!(report.partitions[0].expired_offsets, expected, "{row:?}");
         }
     }
 
@@ -276,6 +303,7 @@ mod tests {
             unread: None,
             unread_since: unread_ms.map(|age| Timestamp(NOW.0 - age)),
             at_time: None,
+            may_have_markers: false,
         }
     }
 

@@ -83,6 +83,8 @@ metric_table! {
             "Unread records in the partitions of the topic where their number is known";
         unread_age: Family<TopicLabels, Gauge> = "kuorum_consumergroup_unread_age_seconds",
             "The age of the topic's oldest unread record, 0 if there is none";
+        expired: Family<TopicLabels, Gauge> = "kuorum_consumergroup_expired_offsets",
+            "Offsets of the topic that were deleted before the group had read them";
         omitted: Gauge = "kuorum_broker_untold_consumergroup_partitions",
             "Partitions of groups that have no series of their own, because the limit on series was reached";
     }
@@ -130,6 +132,8 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
             if let Some(records) = reading.lag {
                 series.unread.get_or_create(&of_topic).inc_by(records);
             }
+            let expired = reading.expired_offsets.unwrap_or(0);
+            series.expired.get_or_create(&of_topic).inc_by(expired);
             if let Some(age) = reading.lag_ms {
                 let oldest = series.unread_age.get_or_create(&of_topic);
                 oldest.set(oldest.get().max(age / 1_000));

@@ -176,6 +176,8 @@ metric_table! {
             "Records produced by clients";
         messages_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_messagesout",
             "Records fetched by consumers";
+        failed_produces: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_failedproducerequests",
+            "Partitions that failed in Produce requests";
     }
 }
 
@@ -189,6 +191,7 @@ fn register_traffic(registry: &mut Registry, topics: impl Iterator<Item = (Strin
             (&series.bytes_out, &traffic.bytes_out),
             (&series.messages_in, &traffic.messages_in),
             (&series.messages_out, &traffic.messages_out),
+            (&series.failed_produces, &traffic.failed_produces),
         ] {
             let counter = family.get_or_create(&[("topic", topic.clone())]);
             counter.inc_by(counted.get());

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, thread};
 
+use kuorum_security::ClientAuth;
 use kuorum_security::TlsOptions;
 use rustls::crypto::CryptoProvider;
 
@@ -30,6 +31,10 @@ pub struct Status {
     pub crl_expiry: Option<SystemTime>,
     /// The error from the last reload, if it failed. The previous files then stay in use.
     pub reload_error: Option<String>,
+    /// Whether clients need a certificate, and no trusted certificate may issue others.
+    pub lacks_issuer: bool,
+    /// A trusted certificate that has signed a peer's, but is not an authority.
+    pub unusable_issuer: Option<String>,
 }
 
 /// The certificates and keys of an acceptor or connector. A thread rereads their files every ten
@@ -195,7 +200,11 @@ impl Stores {
     /// Returns the earliest expiry and the last reload error.
     pub fn status(&self) -> Status {
         let (loaded, error) = &*lock(&self.0.state);
+        let trust = loaded.trust.as_ref();
+        let needs_certificates = self.0.options.client_auth == ClientAuth::Required;
         Status {
+            lacks_issuer: needs_certificates && trust.is_some_and(|trust| !trust.has_authority()),
+            unusable_issuer: trust.and_then(|trust| trust.unusable_issuer.get().cloned()),
             earliest_expiry: loaded.earliest_expiry.map(|time| UNIX_EPOCH + time),
             crl_expiry: loaded.crl_expiry.map(|time| UNIX_EPOCH + time),
             reload_error: error.as_ref().map(TlsError::to_string),

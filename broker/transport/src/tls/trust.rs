@@ -33,6 +33,8 @@ pub(super) struct Trust {
     revocations: Revocations,
     /// Chains by their leaf, so that a returning peer costs no parsing and no path validation.
     accepted: Mutex<HashMap<Vec<u8>, Accepted>>,
+    /// The subject of the first entry that signed a peer's certificate without being an authority.
+    pub(super) unusable_issuer: OnceLock<String>,
 }
 
 /// A certificate of the trust store. It is parsed on first use, because a store may hold hundreds.
@@ -90,6 +92,7 @@ impl Trust {
             entries: trusted.into_iter().filter_map(Entry::new).collect(),
             revocations: Revocations::default(),
             accepted: Mutex::default(),
+            unusable_issuer: OnceLock::new(),
         };
         if let Some(file) = lists {
             trust.revocations = Revocations::load(file, |name| trust.named(name))?;
@@ -99,6 +102,10 @@ impl Trust {
 
     pub(super) fn crl_expiry(&self) -> Option<Duration> {
         self.revocations.expiry()
+    }
+
+    pub(super) fn has_authority(&self) -> bool {
+        self.entries.iter().any(|entry| entry.anchor().is_some())
     }
 
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
@@ -210,6 +217,10 @@ impl Trust {
                 Ok(path) => return Ok(path),
                 // The error of an unrelated certificate with the issuer's name would mislead.
                 Err(error) if children.any(|child| child.is_issued_by(trusted)) => {
+                    // An entry that logs in itself is a peer's certificate, and not meant to issue.
+                    if entry.anchor().is_none() && !self.accepted().contains_key(&*entry.der) {
+                        self.unusable_issuer.get_or_init(|| trusted.subject());
+                    }
                     problem.get_or_insert(error);
                 }
                 Err(_) => {}

@@ -122,7 +122,7 @@ impl Operator {
         .await
     }
 
-    /// Returns the codes of the findings that name one of `machines`. Fails if there are none.
+    /// Returns the codes of the findings that name one of `machines`. Fails unless the first does.
     pub(super) async fn findings_about(&self, machines: &[Machine]) -> Result<Vec<String>> {
         let health = self.health().await?;
         let reasons = health.reasons.into_iter().map(|it| (it.code, it.sample));
@@ -137,12 +137,14 @@ impl Operator {
                 .iter()
                 .any(|it| item.replace(' ', "-").contains(&it.host()))
         };
-        let naming = findings.iter().filter(|(_, items)| items.iter().any(names));
-        let codes: Vec<_> = naming.map(|(code, _)| code.clone()).collect();
         ensure!(
-            !codes.is_empty(),
-            "health-names-it: nothing names {machines:?} in {findings:?}"
+            findings
+                .first()
+                .is_some_and(|(_, items)| items.iter().any(names)),
+            "health-names-it: the first finding does not name {machines:?} in {findings:?}"
         );
+        let naming = findings.iter().filter(|(_, items)| items.iter().any(names));
+        let codes = naming.map(|(code, _)| code.clone()).collect();
         Ok(codes)
     }
 

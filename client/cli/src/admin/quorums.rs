@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kuorum_admin_api::{BASE_PATH, HealthReason, Quorum};
+use kuorum_metadata::health::HealthCode;
 use reqwest::Method;
 
 use super::{Admin, read};
@@ -40,16 +41,16 @@ fn compare(mut views: Vec<(&str, Vec<(u64, String)>)>) -> Option<HealthReason> {
         let ids: Vec<String> = voters.iter().map(|(id, _)| id.to_string()).collect();
         format!("{address} (voters {})", ids.join(" "))
     });
+    let code = HealthCode::TwoQuorums.definition();
     Some(HealthReason {
-        code: "TWO_QUORUMS".to_owned(),
+        code: code.name.to_owned(),
         count: views.len(),
         sample: sample.collect(),
-        cause:
-            "these addresses belong to different quorums, so clients may write to either cluster"
-                .to_owned(),
-        cure: "if a node was started on an empty volume, stop it now and see docs/quorum.md. Stop \
-               the controllers from before a recovery. Otherwise correct --admin"
-            .to_owned(),
+        cause: code.meaning.to_owned(),
+        cure: code.remedy.to_owned(),
+        severity: Some(code.severity.name().to_owned()),
+        fault: Some(code.fault.name().to_owned()),
+        caused_by: None,
     })
 }
 

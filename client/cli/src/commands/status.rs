@@ -95,26 +95,32 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     }
 }
 
-/// Prints each problem and note after an empty line.
+/// Prints each problem and note after an empty line, with its consequences beneath it.
 pub(super) fn print_health(health: &Health) -> Result<(), Failure> {
+    let begin = |caused_by: Option<&String>| match caused_by {
+        Some(_) => Ok(("  therefore ", "    ")),
+        None => print_line("").map(|()| ("", "  ")),
+    };
     for reason in &health.reasons {
-        print_line("")?;
+        let (lead, indent) = begin(reason.caused_by.as_ref())?;
         print_line(&format!(
-            "{} ({}): {}",
+            "{lead}{} ({}): {}",
             reason.code, reason.count, reason.cause
         ))?;
         if !reason.sample.is_empty() {
-            print_line(&format!("  {}", sample(&reason.sample, reason.count)))?;
+            print_line(&format!("{indent}{}", sample(&reason.sample, reason.count)))?;
         }
-        print_line(&format!("  {}", reason.cure))?;
+        print_line(&format!("{indent}{}", reason.cure))?;
     }
-    for chosen in &health.notes {
+    for note in &health.notes {
         print_line("")?;
-        print_line(&format!("note: {}", chosen.meaning))?;
+        let cause = note.caused_by.as_ref();
+        let cause = cause.map_or_else(String::new, |code| format!(" (because of {code})"));
+        print_line(&format!("note{cause}: {}", note.meaning))?;
         print_line(&format!(
             "  {}: {}",
-            chosen.code,
-            sample(&chosen.sample, chosen.count)
+            note.code,
+            sample(&note.sample, note.count)
         ))?;
     }
     Ok(())

@@ -16,8 +16,8 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use super::mirrors;
 use super::probes::waiting;
-use super::{health, mirrors};
 use crate::Admin;
 
 /// The label for metrics broken down by `acks.durability`.
@@ -42,13 +42,16 @@ fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: impl I
 
 /// Serves the metrics, named to match existing Kafka dashboards.
 pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
-    let mirrors = match admin.active.may_decide() {
-        true => mirrors::status::of_all(&admin, &admin.quorum.image()).await,
-        false => Vec::new(),
+    let mirrors = async {
+        match admin.active.may_decide() {
+            true => mirrors::status::of_all(&admin, &admin.quorum.image()).await,
+            false => Vec::new(),
+        }
     };
+    let (mirrors, health) = tokio::join!(mirrors, Box::pin(admin.health_gauge.read(&admin)));
     let has_archive = admin.archive.is_enabled() || admin.quorum.image().archive_url().is_some();
     let archive_problems = match has_archive {
-        true => health::archive::counts(&admin, &admin.quorum.image()).await,
+        true => health.of_archive(),
         false => Vec::new(),
     };
     let status = admin.quorum.status();
@@ -128,6 +131,12 @@ pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     register_archive(&mut registry, &admin, &archive_problems);
     register_security(&mut registry, admin.security_report(), admin.clock.wall());
     register_process(&mut registry);
+    health.register(&mut registry);
+    let node = [
+        ("node_id", admin.config.node_id.to_string()),
+        ("role", "controller".to_owned()),
+    ];
+    registry.register("kuorum_node", "The node's id and role", Info::new(node));
     registry.register(
         "kuorum_audit_records_dropped",
         "Audit records that were lost because the queue was full or the file could not be written",

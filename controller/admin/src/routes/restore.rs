@@ -148,9 +148,11 @@ async fn progress(
         }
     }
     if !closed.is_empty() {
-        let reports = admin.broker_client.archive_reports(image).await;
-        let reports = reports.into_iter().filter_map(|(_, report)| report);
-        for (id, index, cause) in reports.flat_map(|it| it.problems) {
+        let reports = admin.broker_client.health(image).await.answered;
+        for (id, index, cause) in reports
+            .into_values()
+            .flat_map(|report| report.archive.problems)
+        {
             let topic = image
                 .topic_by_id(id)
                 .filter(|_| closed.contains(&(id, index)));

@@ -6,8 +6,11 @@ use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{HealthReason, NodeRole, StopCheck, StopCheckQuery, StopChecks};
 use kuorum_metadata::config_def::INTERNAL;
+use kuorum_metadata::rpc::internal::ListenerReport;
+use kuorum_protocol::BrokerId;
 use kuorum_rules::restarts::{self, AtRisk, Partitions};
 
+use super::health::listeners::login_problem;
 use super::health::voters;
 use crate::Admin;
 use crate::auth::access::Access;
@@ -64,14 +67,25 @@ async fn check(
 ) -> BTreeMap<i32, StopCheck> {
     // Probe the quorum's voters before reading the metadata image. Probing can take a second, and
     // the image should be as recent as possible.
-    let voters = match role {
-        Some(NodeRole::Broker) => Vec::new(),
-        _ => voters::check(admin).await,
+    let voters = async {
+        match role {
+            Some(NodeRole::Broker) => Vec::new(),
+            _ => voters::check(admin).await,
+        }
     };
+    let image = admin.quorum.image();
+    let (voters, listeners) = tokio::join!(voters, admin.broker_client.listeners(&image));
     let mut nodes = match role {
         Some(NodeRole::Controller) => BTreeMap::new(),
         _ => brokers(admin, access, sample),
     };
+    for (id, node) in &mut nodes {
+        let own = listeners.iter().filter(|(broker, _)| broker.0 == *id);
+        let unused = own.filter(|(_, listener)| listener.logins == Some(0));
+        node.unused_listeners = unused.map(|(_, listener)| listener.name.clone()).collect();
+        node.obstacles
+            .extend(login_obstacle(BrokerId(*id), &listeners));
+    }
     for voter in &voters {
         let Ok(id) = i32::try_from(voter.id) else {
             continue;
@@ -104,6 +118,7 @@ fn node(id: i32, host: &str) -> StopCheck {
         active_controller: false,
         broker_epoch: None,
         controller_started_at_ms: None,
+        unused_listeners: Vec::new(),
     }
 }
 
@@ -144,6 +159,7 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
         sample: partitions.sample.into_iter().filter(is_visible).collect(),
         cause: cause.to_owned(),
         cure: cure.to_owned(),
+        ..HealthReason::default()
     };
     let mut obstacles = vec![
         obstacle(
@@ -163,6 +179,32 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
     obstacles
 }
 
+/// A broker whose listener works may be the clients' last way in, and a restart may break it as it
+/// broke the others.
+fn login_obstacle(id: BrokerId, all: &[(BrokerId, ListenerReport)]) -> Option<HealthReason> {
+    let refuses = |listener| login_problem(listener, all).is_some();
+    let working = all.iter().filter(|(broker, listener)| {
+        *broker == id && listener.logins != Some(0) && !refuses(listener)
+    });
+    let working = Vec::from_iter(working.map(|(_, listener)| &listener.name));
+    let refusing = all
+        .iter()
+        .filter(|(_, listener)| working.contains(&&listener.name) && refuses(listener));
+    let sample = Vec::from_iter(
+        refusing.map(|(broker, listener)| format!("broker-{broker} {}", listener.name)),
+    );
+    (!sample.is_empty()).then(|| HealthReason {
+        code: "OTHER_BROKER_REFUSES_LOGINS".to_owned(),
+        count: sample.len(),
+        sample,
+        cause:
+            "these listeners let no client in, and this broker's may do the same after a restart"
+                .to_owned(),
+        cure: "cure what `kuorum status` reports about them, or roll their brokers back".to_owned(),
+        ..HealthReason::default()
+    })
+}
+
 /// Returns the obstacle, if any, to stopping one controller in a quorum of `voters` controllers.
 /// `down` names the other voters that are stopped or lagging.
 fn quorum_obstacle(voters: usize, down: Vec<String>) -> Option<HealthReason> {
@@ -174,6 +216,7 @@ fn quorum_obstacle(voters: usize, down: Vec<String>) -> Option<HealthReason> {
             sample: Vec::new(),
             cause: format!("a quorum of {voters} has no majority without this controller"),
             cure: "add controllers until there are three".to_owned(),
+            ..HealthReason::default()
         });
     }
     (others - down.len() < majority).then(|| HealthReason {
@@ -182,12 +225,36 @@ fn quorum_obstacle(voters: usize, down: Vec<String>) -> Option<HealthReason> {
         sample: down,
         cause: "these controllers are stopped or behind, so the majority needs this one".to_owned(),
         cure: "start them, and wait until they have caught up".to_owned(),
+        ..HealthReason::default()
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_working_broker_may_stop_while_another_refuses_logins() {
+        let listeners = [
+            (1, Some(0), 9),
+            (2, Some(4), 9),
+            (3, None, 0),
+            (4, Some(0), 0),
+        ];
+        let listeners = listeners.map(|(id, logins, refused_logins)| {
+            (
+                BrokerId(id),
+                ListenerReport {
+                    logins,
+                    refused_logins,
+                    ..ListenerReport::default()
+                },
+            )
+        });
+        let is_held = |id| login_obstacle(BrokerId(id), &listeners).is_some();
+        assert_eq!([1, 2, 3, 4].map(is_held), [false, true, true, false]);
+        assert_eq!(login_obstacle(BrokerId(2), &listeners[1..]), None);
+    }
 
     #[test]
     fn a_controller_may_stop_if_the_others_that_are_up_form_a_majority() {

@@ -1,10 +1,9 @@
-//! Has the brokers check the archive's store, and asks them what fails.
+//! Has the brokers check the archive's store.
 
 use futures_util::future::join_all;
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;
 use kuorum_metadata::rpc::archive_check::{
-    ArchiveReport, Confirmation, PATH_ARCHIVE_CONFIRMED, PATH_ARCHIVE_PROBE, PATH_ARCHIVE_REPORT,
-    PROBE_TIMEOUT, Probe, ProbeResult,
+    Confirmation, PATH_ARCHIVE_CONFIRMED, PATH_ARCHIVE_PROBE, PROBE_TIMEOUT, Probe, ProbeResult,
 };
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::{BrokerEpoch, BrokerId};
@@ -47,18 +46,5 @@ impl BrokerClient {
         let mut answers = self.send_to_each::<()>(brokers(), request).await;
         answers.retain(|(_, answer)| !matches!(answer, QueryResult::Found(())));
         answers.into_iter().map(|(broker, _)| broker).collect()
-    }
-
-    /// Returns the report of every unfenced broker. `None` stands for no answer.
-    pub async fn archive_reports(
-        &self,
-        image: &MetadataImage,
-    ) -> Vec<(BrokerId, Option<ArchiveReport>)> {
-        let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let requests = brokers.map(|broker| {
-            let report = self.fetch_json(self.client.get(broker, PATH_ARCHIVE_REPORT));
-            async move { (broker.id, report.await) }
-        });
-        join_all(requests).await
     }
 }

@@ -1,23 +1,23 @@
 //! Consumer groups and share groups, which only their coordinators know.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kuorum_admin_api::{
     Group, GroupDetail, GroupPartition, MAX_PAGE_SIZE, OffsetReset, ResetOffsets,
 };
+use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::rpc::internal::{
     GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS, PATH_RESET_GROUP,
-    PATH_SHARE_PROBLEMS, PATH_UNBLOCK_KEYS, UnblockAction, UnblockRequest,
+    PATH_UNBLOCK_KEYS, UnblockAction, UnblockRequest,
 };
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, RpcError};
-use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, Offset, PartitionIndex};
+use kuorum_protocol::{BrokerId, Offset};
 use serde::Serialize;
 
 use super::BrokerClient;
-use super::coordinated::{CHANGE_TIMEOUT, Coordinated, Merged, partitions_of};
+use super::coordinated::{CHANGE_TIMEOUT, Coordinated, Merged};
 
 impl Coordinated for Group {
     const TOPIC: &str = CONSUMER_OFFSETS;
@@ -114,23 +114,6 @@ impl BrokerClient {
         let reset = Reset { group, reset };
         self.changed::<Group, _>(image, cluster_id, group, PATH_RESET_GROUP, &reset)
             .await
-    }
-
-    /// Returns the share groups' partitions that need an operator or whose state is unknown, and
-    /// the partitions of `__consumer_offsets` that no coordinator reported on.
-    pub async fn share_problems(
-        &self,
-        image: &MetadataImage,
-    ) -> (Vec<(String, GroupPartition)>, BTreeSet<PartitionIndex>) {
-        let request = |broker: &BrokerImage| self.client.get(broker, PATH_SHARE_PROBLEMS);
-        let pages =
-            self.query_coordinators::<(String, GroupPartition)>(image, CONSUMER_OFFSETS, request);
-        let (mut found, mut missing) = (Vec::new(), partitions_of(image, CONSUMER_OFFSETS));
-        for page in pages.await.into_iter().filter_map(|(_, page)| page) {
-            missing.retain(|index| !page.partitions.contains(index));
-            found.extend(page.items);
-        }
-        (found, missing)
     }
 
     /// Asks a partition's leader to retry or skip the blocked record at `offset`, or all of them.

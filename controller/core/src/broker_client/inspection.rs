@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kuorum_admin_api::ClientUsage;
 use kuorum_admin_api::TopicRecord;
 use kuorum_metadata::rpc::activity::{ActivityCursor, ActivityReport, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
@@ -70,7 +71,10 @@ impl BrokerClient {
     }
 
     /// Returns the clients of each unfenced broker, or `None` for one that did not respond.
-    pub async fn clients(&self, image: &MetadataImage) -> Vec<(BrokerId, Option<ClientsReport>)> {
+    pub async fn clients(
+        &self,
+        image: &MetadataImage,
+    ) -> Vec<(BrokerId, Option<ClientsReport<ClientUsage>>)> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let ask = |broker: &BrokerImage| self.fetch_json(self.client.get(broker, PATH_CLIENTS));
         let reports = brokers.map(|broker| {

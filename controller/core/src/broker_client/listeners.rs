@@ -1,4 +1,4 @@
-//! Asks brokers how many connections their listeners have.
+//! Asks brokers about their listeners' connections and logins.
 
 use kuorum_metadata::rpc::internal::{ListenerReport, PATH_LISTENERS};
 use kuorum_metadata::{BrokerImage, MetadataImage};

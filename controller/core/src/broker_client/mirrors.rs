@@ -19,22 +19,30 @@ impl BrokerClient {
         let leaders: BTreeSet<BrokerId> = partitions.filter_map(|it| it.leader).collect();
         let brokers = image.brokers().filter(|it| leaders.contains(&it.id));
         let request = |broker: &BrokerImage| self.client.get(broker, PATH_MIRRORS);
-        let mut reports = MirrorReports::new();
+        let mut reports = Vec::new();
         for (broker, result) in self
             .send_to_each::<Vec<MirrorReport>>(brokers, request)
             .await
         {
-            let QueryResult::Found(found) = result else {
-                continue;
-            };
-            for report in found {
-                let partition = image.partition(report.topic_id, report.partition);
-                let leader = partition.map(|it| (it.leader, it.leader_epoch));
-                if leader == Some((Some(broker), report.leader_epoch)) {
-                    reports.insert((report.topic_id, report.partition), report);
-                }
+            if let QueryResult::Found(found) = result {
+                reports.extend(found.into_iter().map(|report| (broker, report)));
             }
         }
-        reports
+        current_mirror_reports(image, reports)
     }
+}
+
+/// Keeps the reports that come from each partition's leader, in the leader epoch that `image` has.
+pub fn current_mirror_reports(
+    image: &MetadataImage,
+    reports: impl IntoIterator<Item = (BrokerId, MirrorReport)>,
+) -> MirrorReports {
+    let current = reports.into_iter().filter(|(broker, report)| {
+        let partition = image.partition(report.topic_id, report.partition);
+        partition
+            .is_some_and(|it| it.leader == Some(*broker) && it.leader_epoch == report.leader_epoch)
+    });
+    current
+        .map(|(_, report)| ((report.topic_id, report.partition), report))
+        .collect()
 }

@@ -7,9 +7,9 @@ mod archive_check;
 mod archive_points;
 mod audit;
 mod coordinated;
-mod damage;
 mod groups;
 mod hanging;
+mod health;
 mod http;
 mod inspection;
 mod inventory;
@@ -19,10 +19,7 @@ mod mirrors;
 mod produce;
 mod salvage;
 mod scrub;
-mod security;
-mod strays;
 mod transactions;
-mod truncations;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -45,7 +42,8 @@ use tokio::sync::Semaphore;
 
 pub use coordinated::{Coordinated, Merged};
 pub use hanging::Hanging;
-pub use mirrors::MirrorReports;
+pub use health::{BrokerReport, HealthReports};
+pub use mirrors::{MirrorReports, current_mirror_reports};
 pub use produce::ProduceConnection;
 pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 

@@ -13,12 +13,13 @@ use super::node::{LogFormat, require_controllers};
 use super::security::SecurityConfig;
 use super::table::settings;
 use super::values::Values;
+use crate::health::HealthCode;
 use crate::timings::Timings;
 
 /// A health note about how the process was set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartupNote {
-    pub code: &'static str,
+    pub code: HealthCode,
     pub meaning: String,
 }
 

@@ -184,14 +184,24 @@ pub struct EpochStart {
     pub start_offset: i64,
 }
 
-/// A listener's open connections and their limit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A listener's connections and logins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ListenerReport {
     pub name: String,
     pub connections: u64,
     pub limit: u64,
     /// Advice on how to raise the limit.
     pub advice: String,
+    /// The connections that got past TLS and SASL since the broker started. `None` for a listener
+    /// with neither, and from brokers up to 0.4.0.
+    pub logins: Option<u64>,
+    /// The connections that did not, or 0 if the last was more than five minutes ago.
+    pub refused_logins: u64,
+    /// Whether clients need a certificate, and no certificate in the trust store may issue others.
+    pub lacks_issuer: bool,
+    /// A certificate in the trust store that has signed a client's, but is not an authority.
+    pub unusable_issuer: Option<String>,
 }
 
 /// A partition log that still holds records but that its broker no longer uses. The broker keeps it

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::MetadataImage;
 use crate::config_def::{AuthorizerMode, CONTROLLER, HTTP, ListenerConfig, SecurityConfig};
+use crate::health::{HealthCode, capitalized};
 
 /// A broker registers with this among its features if [`SecurityConfig::has_http_tls`]. It is never
 /// finalized, so it does not prevent a rollback.
@@ -93,114 +94,23 @@ impl CertificateReport {
     }
 }
 
-/// What a [`Warning`] is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WarningKind {
-    NewConnectionsFail,
-    IssuerKeysMissing,
-    OpenNodePort,
-    OpenListener,
-    CertificateExpiring,
-    CertificateNotReloaded,
-    RevocationListExpired,
-    AuditMode,
-    /// This node has no authorizer configured, although other nodes do. A node cannot detect this
-    /// by itself, so only the cluster health check, which compares the reports of all nodes, raises
-    /// this warning.
-    AuthorizerMissing,
-}
-
-impl WarningKind {
-    /// Returns the cause to report, if this kind of warning makes the cluster unhealthy.
-    pub fn problem(self) -> Option<&'static str> {
-        match self {
-            Self::OpenNodePort => Some(
-                "ACLs are enforced, but whoever reaches these ports can read or change records \
-                 without a login",
-            ),
-            Self::NewConnectionsFail => Some(
-                "these nodes work together only through connections that are already open, so the \
-                 next restart or failover can stop the cluster",
-            ),
-            Self::IssuerKeysMissing => {
-                Some("these nodes have no keys of the token issuer, so OAUTHBEARER logins fail")
-            }
-            _ => None,
-        }
-    }
-
-    /// Returns the code that identifies this kind of warning in the health report.
-    pub fn code(self) -> &'static str {
-        match self {
-            Self::OpenNodePort => "NODE_PORTS_OPEN",
-            Self::OpenListener => "OPEN_LISTENERS",
-            Self::CertificateExpiring => "CERTIFICATES_EXPIRING",
-            Self::CertificateNotReloaded => "CERTIFICATES_NOT_RELOADED",
-            Self::NewConnectionsFail => "NEW_CONNECTIONS_FAIL",
-            Self::IssuerKeysMissing => "ISSUER_KEYS_MISSING",
-            Self::RevocationListExpired => "REVOCATION_LIST_EXPIRED",
-            Self::AuditMode => "AUTHORIZER_IN_AUDIT_MODE",
-            Self::AuthorizerMissing => "AUTHORIZER_MISSING",
-        }
-    }
-
-    /// Returns a text for the operator: what this kind of warning means, and how to fix its cause.
-    pub fn meaning(self) -> &'static str {
-        match self {
-            Self::OpenNodePort => {
-                "give the nodes certificates with `kuorum security init`, and map CONTROLLER and \
-                 the inter-broker listener to SSL without plaintext.allowed, which also closes \
-                 http.listener (docs/security.md). With a single broker, you can bind them to \
-                 loopback instead"
-            }
-            Self::OpenListener => {
-                "whoever reaches an open listener can use it without authenticating. \
-                 docs/security.md shows how to secure a running cluster"
-            }
-            Self::CertificateExpiring => {
-                "new connections fail once a certificate or its issuer has expired. Replace the \
-                 key store file; it is reloaded without a restart"
-            }
-            Self::CertificateNotReloaded => {
-                "a changed key store, trust store or revocation list cannot work, so the previous \
-                 one stays in use. A restart would end that, so repair the file first"
-            }
-            Self::NewConnectionsFail => {
-                "restart nothing yet. Correct the certificate, trust store or firewall that the \
-                 error points to; stores are reloaded within ten seconds"
-            }
-            Self::IssuerKeysMissing => {
-                "check sasl.oauthbearer.jwks.endpoint.url and the issuer; the node keeps trying. \
-                 For a private authority, add ssl.truststore.location to the listener's \
-                 OAUTHBEARER JAAS line"
-            }
-            Self::RevocationListExpired => {
-                "the list still applies, but certificates that were revoked since can connect. \
-                 Replace the file at ssl.crl.location; it is reloaded without a restart"
-            }
-            Self::AuditMode => {
-                "requests that the ACLs deny are recorded but allowed. Set \
-                 authorizer.mode=enforce when the audit log shows no more of them"
-            }
-            Self::AuthorizerMissing => {
-                "other nodes apply ACLs, but through these any user can do anything, including \
-                 changing passwords and ACLs. Set authorizer.class.name on every broker and \
-                 controller"
-            }
-        }
-    }
-}
-
 /// A warning to the operator about a node's security.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    pub kind: WarningKind,
+    pub kind: HealthCode,
     pub detail: String,
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.detail, self.kind.meaning())
+        let code = self.kind.definition();
+        write!(
+            f,
+            "{}: {}. {}",
+            self.detail,
+            code.meaning,
+            capitalized(code.remedy)
+        )
     }
 }
 
@@ -249,14 +159,14 @@ impl SecurityReport {
         self.failed_connections.retain(|it| it.is_rejected);
         let warnings = self.warnings(now);
         [
-            WarningKind::NewConnectionsFail,
-            WarningKind::IssuerKeysMissing,
-            WarningKind::OpenNodePort,
-            WarningKind::RevocationListExpired,
+            HealthCode::NewConnectionsFail,
+            HealthCode::IssuerKeysMissing,
+            HealthCode::NodePortsOpen,
+            HealthCode::RevocationListExpired,
         ]
         .map(|kind| {
             let count = warnings.iter().filter(|it| it.kind == kind).count();
-            (kind.code(), count as i64)
+            (kind.name(), count as i64)
         })
     }
 
@@ -265,19 +175,19 @@ impl SecurityReport {
         let mut warn = |kind, detail| warnings.push(Warning { kind, detail });
         for FailedConnection { node, error, .. } in &self.failed_connections {
             let detail = format!("cannot connect to {node} at {error}");
-            warn(WarningKind::NewConnectionsFail, detail);
+            warn(HealthCode::NewConnectionsFail, detail);
         }
         if let Some(why) = &self.missing_issuer_keys {
-            warn(WarningKind::IssuerKeysMissing, why.clone());
+            warn(HealthCode::IssuerKeysMissing, why.clone());
         }
         for listener in &self.open_node_ports {
             warn(
-                WarningKind::OpenNodePort,
+                HealthCode::NodePortsOpen,
                 format!("{listener} bypasses ACLs"),
             );
         }
         for listener in self.open_listeners.iter().chain(&self.local_node_ports) {
-            warn(WarningKind::OpenListener, format!("{listener} is open"));
+            warn(HealthCode::OpenListeners, format!("{listener} is open"));
         }
         // Listeners usually share their files.
         let mut errors = BTreeSet::new();
@@ -291,21 +201,24 @@ impl SecurityReport {
                     _ => format!("expires in {} day(s)", left / DAY_MS),
                 };
                 let detail = format!("the certificate for {name} {when}");
-                warn(WarningKind::CertificateExpiring, detail);
+                warn(HealthCode::CertificatesExpiring, detail);
             }
             if certificate.crl_expires_at.is_some_and(|at| at.0 < now.0) {
                 let detail = format!("a revocation list for {name} has expired");
-                warn(WarningKind::RevocationListExpired, detail);
+                warn(HealthCode::RevocationListExpired, detail);
             }
             if let Some(error) = &certificate.reload_error
                 && errors.insert(error)
             {
                 let detail = format!("{name}: {error}");
-                warn(WarningKind::CertificateNotReloaded, detail);
+                warn(HealthCode::CertificatesNotReloaded, detail);
             }
         }
         if self.audit_mode {
-            warn(WarningKind::AuditMode, "authorizer.mode=audit".to_owned());
+            warn(
+                HealthCode::AuthorizerInAuditMode,
+                "authorizer.mode=audit".to_owned(),
+            );
         }
         warnings
     }

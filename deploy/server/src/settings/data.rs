@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use kuorum_metadata::health::HealthCode;
 use kuorum_storage::META_PROPERTIES;
 
 use super::draft::{Draft, items};
@@ -183,7 +184,7 @@ fn note_unused_volume(draft: &mut Draft, container: &Container, is_broker: bool)
              at {volume}. To keep it, stop the node, copy it to a volume, and name that in \
              log.dirs (KAFKA_LOG_DIRS)"
         );
-        draft.note("DATA_NOT_ON_VOLUME", meaning);
+        draft.note(HealthCode::DataNotOnVolume, meaning);
     }
 }
 

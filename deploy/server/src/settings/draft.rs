@@ -7,6 +7,7 @@ use kuorum_broker::config::read_external;
 use kuorum_metadata::config_def::{
     BrokerConfig, ControllerConfig, RawConfig, StartupNote, resolve_providers,
 };
+use kuorum_metadata::health::HealthCode;
 
 /// The replication settings of the internal topics that must be 1 for consumer groups and
 /// transactions to work in a cluster with a single broker.
@@ -167,7 +168,7 @@ impl Draft {
     }
 
     /// Adds a warning that is also a health note.
-    pub fn note(&mut self, code: &'static str, meaning: String) {
+    pub fn note(&mut self, code: HealthCode, meaning: String) {
         self.warnings.push(meaning.clone());
         self.notes.push(StartupNote { code, meaning });
     }

@@ -4,6 +4,7 @@
 //! a cluster of its own.
 
 use anyhow::{Result, ensure};
+use kuorum_metadata::health::HealthCode;
 
 use super::draft::Draft;
 
@@ -49,7 +50,7 @@ pub(super) fn replace(draft: &mut Draft) -> Result<()> {
          own. If it is the only broker, remove that setting and ZooKeeper. Several brokers need \
          process.roles and controller.quorum.voters, as in deploy/compose.yaml"
     );
-    draft.note("ZOOKEEPER_IGNORED", meaning);
+    draft.note(HealthCode::ZookeeperIgnored, meaning);
     Ok(())
 }
 

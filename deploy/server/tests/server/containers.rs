@@ -42,7 +42,7 @@ fn outcome(volumes: &str, files: &[(&str, &str)], environment: &str, key: &str) 
             notes
                 .iter()
                 .fold(settings.given()[key].to_owned(), |text, it| {
-                    text + " " + it.code
+                    text + " " + it.code.name()
                 })
         }
         Err(error) => format!("{error:#}"),

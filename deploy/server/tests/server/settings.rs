@@ -284,7 +284,7 @@ fn damaged_variables_never_cause_a_panic() {
 fn zookeeper_is_replaced_only_for_an_only_broker() {
     let controller = load(ZOOKEEPER, "KAFKA_BROKER_ID=0").unwrap().controller;
     assert_eq!(
-        controller.unwrap().startup_notes[0].code,
+        controller.unwrap().startup_notes[0].code.name(),
         "ZOOKEEPER_IGNORED"
     );
     for more in [

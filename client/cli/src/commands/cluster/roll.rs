@@ -19,6 +19,8 @@ use crate::output::{Output, fail_on_closed_pipe, json, note, print_line};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the command waits for a node before printing the reason for the wait.
 const NOTE_DELAY: Duration = Duration::from_secs(10);
+/// How long the command waits for a login on each listener that had one before the restart.
+const FIRST_LOGIN_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(crate) struct Roll {
@@ -115,7 +117,22 @@ impl Roll {
         note(&format!("restarting {}", name(&before)));
         self.execute(&before).await?;
         let not_back = |node: &StopCheck| not_back(&before, node);
-        self.wait_while(global, id, not_back).await.map(drop)
+        self.wait_while(global, id, not_back).await?;
+        // Clients return only with the leaderships, and until then nothing shows whether they can.
+        let deadline =
+            Instant::now() + FIRST_LOGIN_WAIT.min(Duration::from_secs(self.wait.into()) / 2);
+        let no_login = |node: &StopCheck| {
+            let mut unused = node.unused_listeners.iter();
+            let listener = unused.find(|name| !before.unused_listeners.contains(name))?;
+            let is_early = Instant::now() < deadline;
+            is_early.then(|| {
+                format!(
+                    "no client has logged in to {listener} of {} yet",
+                    name(node)
+                )
+            })
+        };
+        self.wait_while(global, id, no_login).await.map(drop)
     }
 
     async fn execute(&self, node: &StopCheck) -> Result<(), Failure> {
@@ -232,6 +249,7 @@ mod tests {
             active_controller: id == 1,
             broker_epoch,
             controller_started_at_ms: started,
+            unused_listeners: Vec::new(),
         }
     }
 

@@ -28,6 +28,9 @@ pub(super) struct Reading {
     unsubscribed: bool,
     /// The committed offset is beyond the log end, because the log was truncated or recreated.
     past_end: bool,
+    /// How many offsets were deleted before the group had read them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_offsets: Option<i64>,
     member_id: Option<String>,
 }
 
@@ -80,6 +83,9 @@ pub(super) fn readings(
             past_end: committed
                 .zip(log)
                 .is_some_and(|(committed, log)| committed > log.end),
+            expired_offsets: (committed.zip(log))
+                .map(|(committed, log)| log.start - committed)
+                .filter(|offsets| *offsets > 0),
             member_id: readers.get(at).map(|id| (*id).clone()),
         };
         match counted.get(&(&*at.topic, at.partition)) {
@@ -91,6 +97,7 @@ pub(super) fn readings(
                 lag_estimated: counted.lag_estimated,
                 unsubscribed: counted.unsubscribed,
                 past_end: counted.past_end,
+                expired_offsets: counted.expired_offsets,
                 ..reading
             },
         }
@@ -133,8 +140,17 @@ impl Description {
             }
             None => "lag not known".to_owned(),
         };
+        let expired = match self
+            .partitions
+            .iter()
+            .filter_map(|at| at.expired_offsets)
+            .sum()
+        {
+            0_i64 => String::new(),
+            offsets => format!(", {offsets} deleted unread"),
+        };
         format!(
-            "{}  {}  {}{protocol}  {left}  coordinator {}",
+            "{}  {}  {}{protocol}  {left}{expired}  coordinator {}",
             self.group,
             self.state,
             members_of(self.members.len()),
@@ -264,6 +280,7 @@ mod tests {
             lag_estimated: partition == 0,
             unsubscribed: false,
             past_end: partition == 2,
+            expired_offsets: None,
             member_id: member.map(str::to_owned),
         });
         let partitions = readings(&members, &committed, &logs, &[]);

@@ -1,16 +1,16 @@
 //! Health notes about the balancer.
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::{KUORUM_VERSION, METADATA_VERSION, OPERATIONS_LEVEL};
 use kuorum_rules::balance::{Blocker, MODE, Mode, Obstacle, Settings};
 
-use super::Context;
 use super::finding::{Finding, Item};
+use crate::Admin;
 use crate::routes::balancer::View;
 
 /// Returns health notes if the balancer is off or blocked.
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let Context { admin, image } = *cx;
+pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<Finding> {
     let mut notes = Vec::from_iter(off(image));
     if admin.active.may_decide()
         && let Ok(view) = View::new(admin, None).await
@@ -26,11 +26,16 @@ fn off(image: &MetadataImage) -> Option<Finding> {
         true => format!("raise {KUORUM_VERSION} to {OPERATIONS_LEVEL}, then "),
         false => String::new(),
     };
-    (is_founded && Settings::of(image).mode == Mode::Off).then(|| Finding::note("BALANCER_OFF", [Item::cluster(format!("{MODE}=off"))], format!(
-            "the replicas of a broker that is gone for good are not replaced. Upgraded clusters \
-             start like this. To have them replaced, {first}run: kuorum configs --entity-type \
+    (is_founded && Settings::of(image).mode == Mode::Off).then(|| {
+        Finding::new(
+            HealthCode::BalancerOff,
+            [Item::cluster(format!("{MODE}=off"))],
+        )
+        .remedy(format!(
+            "to have them replaced, {first}run: kuorum configs --entity-type \
              brokers --entity-default --alter --add-config {MODE}=heal"
-        )))
+        ))
+    })
 }
 
 /// Builds the health note that the balancer cannot move some replicas. Ignores cases in which it is
@@ -43,9 +48,5 @@ fn blocked(blockers: &[Blocker]) -> Finding {
         Some(broker) => format!("broker {broker}: {}", blocker.obstacle.code()),
         None => blocker.obstacle.code().to_owned(),
     });
-    Finding::note(
-        "BALANCER_BLOCKED",
-        found.map(Item::cluster),
-        "the balancer cannot move some replicas; `kuorum balancer` says why and what to do",
-    )
+    Finding::new(HealthCode::BalancerBlocked, found.map(Item::cluster))
 }

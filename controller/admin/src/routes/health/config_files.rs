@@ -2,12 +2,13 @@
 //!
 //! These are notes, because files disagree during every roll that changes a default.
 
+use kuorum_metadata::health::HealthCode;
 use kuorum_rules::config_files::{Mismatch, Node};
 
 use super::Context;
 use super::finding::{Finding, Item, SAMPLE};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     findings(&cx.admin.active.file_mismatches())
 }
 
@@ -17,26 +18,18 @@ fn findings(mismatches: &[Mismatch]) -> Vec<Finding> {
         .iter()
         .filter_map(|it| Some(item(it).command(it.unconfirmed.as_ref()?)));
     vec![
-        Finding::note(
-            "CONFIG_FILES_DISAGREE",
-            disputed.map(item),
-            "a value stays in force until the config files of all nodes are known and agree, and \
-             retention meanwhile keeps what any file would keep. Correct the files and restart \
-             those nodes. Start, upgrade or remove a node whose file is unknown",
-        ),
-        Finding::note(
-            "CONFIG_AWAITS_CONFIRMATION",
-            waiting,
-            "the brokers' files have values that earlier releases ignored, and that could lose \
-             records or refuse writes. Remove those lines and restart the brokers, or confirm \
-             each: kuorum configs --entity-type brokers --entity-default --alter --add-config ",
-        )
-        .advise(|sample| {
-            sample
-                .first()
-                .map_or("KEY=VALUE", |it| &it.command)
-                .to_owned()
-        }),
+        Finding::new(HealthCode::ConfigFilesDisagree, disputed.map(item)),
+        Finding::new(HealthCode::ConfigAwaitsConfirmation, waiting)
+            .remedy(
+                "remove those lines and restart the brokers, or confirm each: kuorum configs \
+             --entity-type brokers --entity-default --alter --add-config ",
+            )
+            .advise(|sample| {
+                sample
+                    .first()
+                    .map_or("KEY=VALUE", |it| &it.command)
+                    .to_owned()
+            }),
     ]
 }
 

@@ -5,6 +5,7 @@
 
 use kuorum_controller_core::coordinator_topics::Demand;
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::configs::{
     CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, replication_factor_key,
 };
@@ -14,25 +15,25 @@ use super::Context;
 use super::finding::{Finding, Item};
 
 /// Each topic's name, its health code, and what clients cannot do without it.
-const TOPICS: [(&str, &str, &str); 3] = [
+const TOPICS: [(&str, HealthCode, &str); 3] = [
     (
         CONSUMER_OFFSETS,
-        "TOO_FEW_BROKERS_FOR_GROUPS",
+        HealthCode::TooFewBrokersForGroups,
         "consumers with a group.id cannot subscribe or commit",
     ),
     (
         TRANSACTION_STATE,
-        "TOO_FEW_BROKERS_FOR_TRANSACTIONS",
+        HealthCode::TooFewBrokersForTransactions,
         "producers with a transactional.id cannot start",
     ),
     (
         SHARE_GROUP_STATE,
-        "TOO_FEW_BROKERS_FOR_SHARE_GROUPS",
+        HealthCode::TooFewBrokersForShareGroups,
         "share consumers get no records",
     ),
 ];
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let now = cx.admin.clock.now().monotonic;
     findings(cx.admin.active.demand(), cx.image, now)
 }
@@ -55,10 +56,12 @@ pub(super) fn findings(demand: &Demand, image: &MetadataImage, now: Monotonic) -
             "add brokers, or run `kuorum configs --entity-type brokers --entity-default \
              --alter --add-config {key}={brokers}`"
         );
-        let items = [Item::topic(topic)];
+        let finding = Finding::new(code, [Item::topic(topic)]).meaning(cause);
         findings.push(match demand.is_awaited(topic, now) {
-            true => Finding::problem(code, items, cause, cure),
-            false => Finding::note(code, items, format!("{cause}. If you need them, {cure}")),
+            true => finding.remedy(cure),
+            false => finding
+                .remedy(format!("if you need them, {cure}"))
+                .informational(),
         });
     }
     findings

@@ -2,37 +2,33 @@
 //! aside.
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::damage::{DamageReport, SetAsideFile};
 use kuorum_protocol::{BrokerId, Offset};
 
 use super::Context;
 use super::finding::{Finding, Item};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let (mut reports, failed) = cx.admin.broker_client.damage(cx.image).await;
-    // Heartbeats name the damaged replicas too, but not the offsets.
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let answered = cx.brokers.each(|report| &report.damage);
+    let mut reports = Vec::from_iter(answered.map(|(broker, report)| (broker, report.clone())));
     let impairments = cx.admin.active.impairments();
-    reports.retain(|(broker, _)| {
-        !failed.contains(broker) || impairments.damaged().all(|it| it.0 != *broker)
-    });
-    for (broker, topic_id, partition) in impairments.damaged().filter(|it| failed.contains(&it.0)) {
-        let report = DamageReport {
+    for &broker in &cx.brokers.silent {
+        // Heartbeats name the damaged replicas too, but not the offsets.
+        let damaged = impairments.damaged().filter(|it| it.0 == broker);
+        let mut known = Vec::from_iter(damaged.map(|(_, topic_id, partition)| DamageReport {
             topic_id,
             partition,
             damaged_at: Some(Offset::UNKNOWN),
             obstacle: None,
             set_aside: Vec::new(),
-        };
-        reports.push((broker, report));
+        }));
+        if known.is_empty() {
+            known = cx.admin.broker_client.led_damage(cx.image, broker);
+        }
+        reports.extend(known.into_iter().map(|report| (broker, report)));
     }
-    let mut found = findings(cx.image, reports);
-    found.push(Finding::note(
-        "BROKERS_NOT_INSPECTED",
-        failed.into_iter().map(Item::broker),
-        "these brokers do not answer this controller on their http.listener, so this report may \
-         miss their damaged logs, groups and transactions; repairs need that listener too",
-    ));
-    found
+    findings(cx.image, reports)
 }
 
 pub(super) fn findings(
@@ -44,7 +40,11 @@ pub(super) fn findings(
         let Some(topic) = image.topic_by_id(report.topic_id) else {
             continue;
         };
-        let item = |detail: String| Item::partition(&topic.name, report.partition).detail(detail);
+        let item = |detail: String| {
+            Item::partition(&topic.name, report.partition)
+                .detail(detail)
+                .on([broker])
+        };
         if let Some(offset) = report.damaged_at {
             let why = report
                 .obstacle
@@ -65,24 +65,8 @@ pub(super) fn findings(
         }
     }
     vec![
-        Finding::problem(
-            "DAMAGED_LOGS",
-            damaged,
-            "part of a replica's log is damaged or missing, and is not served",
-            "the broker repairs it from the other replicas: make sure that they run and that it can \
-             reach their `http.listener`, and check its disk",
-        ),
-        Finding::problem(
-            "LOST_RECORDS",
-            gaps,
-            "these offsets were damaged or missing on every replica, and consumers skip them",
-            "write the records again if you have them, then remove the file to clear this",
-        ),
-        Finding::note(
-            "FILES_SET_ASIDE",
-            files,
-            "a broker cut damaged bytes from a log when it started. Check its disk, and remove the \
-             file once the replica is in sync",
-        ),
+        Finding::new(HealthCode::DamagedLogs, damaged),
+        Finding::new(HealthCode::LostRecords, gaps),
+        Finding::new(HealthCode::FilesSetAside, files),
     ]
 }

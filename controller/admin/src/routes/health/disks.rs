@@ -1,5 +1,6 @@
 //! Health checks for disks that are full, nearly full or slow.
 
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_rules::impairments::Impairments;
 
@@ -10,12 +11,9 @@ pub(super) fn findings(impairments: &Impairments, voters: &[Checked]) -> [Findin
     let brokers = impairments
         .disks()
         .map(|(id, disk)| (Item::broker(id), disk));
-    let controllers = voters.iter().filter_map(|voter| {
-        Some((
-            Item::cluster(format!("controller-{}", voter.id)),
-            voter.disk()?,
-        ))
-    });
+    let controllers = voters
+        .iter()
+        .filter_map(|voter| Some((Item::controller(voter.id), voter.disk()?)));
     let short = brokers.chain(controllers).filter(|(_, disk)| disk.is_low);
     let (full, low): (Vec<_>, Vec<_>) = short.partition(|(_, disk)| disk.is_full);
     let slow = impairments.slow_disks().map(|(id, disk)| {
@@ -23,28 +21,9 @@ pub(super) fn findings(impairments: &Impairments, voters: &[Checked]) -> [Findin
         Item::broker(id).detail(format!("{} (syncs take {ms} ms)", disk.path))
     });
     [
-        Finding::problem(
-            "DISK_FULL",
-            full.into_iter().map(with_space),
-            "a disk has no more than its reserve left: its replicas take no records, and \
-             producers are refused where too few others remain",
-            "delete topics or records, lower retention, or enlarge the disk; writes resume without \
-             a restart. A segment is freed only once none of its records is kept. Do not remove \
-             segment files by hand",
-        ),
-        Finding::problem(
-            "SLOW_DISK",
-            slow,
-            "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for it",
-            "check the disk and what else uses it; until it is repaired, stop that broker or move \
-             its replicas away",
-        ),
-        Finding::note(
-            "DISK_SPACE_LOW",
-            low.into_iter().map(with_space),
-            "a disk is nearly full; lower retention, move replicas or enlarge it before it stops \
-             taking records",
-        ),
+        Finding::new(HealthCode::DiskFull, full.into_iter().map(with_space)),
+        Finding::new(HealthCode::SlowDisk, slow),
+        Finding::new(HealthCode::DiskSpaceLow, low.into_iter().map(with_space)),
     ]
 }
 

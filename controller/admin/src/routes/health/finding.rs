@@ -4,9 +4,12 @@
 //! filtered before any text is built from them. Codes and counts are never filtered, so the cluster
 //! looks equally healthy to every caller.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use kuorum_admin_api::{Health, HealthNote, HealthReason};
+use kuorum_controller_core::quorum::{ControllerId, controller_name};
+use kuorum_metadata::health::{HealthCode, Severity, capitalized};
 use kuorum_metadata::image::is_internal_topic;
 use kuorum_protocol::{BrokerId, PartitionIndex};
 
@@ -40,6 +43,9 @@ pub(super) struct Item {
     text: String,
     /// The command that fixes this item, for [`Finding::advise`]. Empty unless set.
     pub command: String,
+    /// The ids of the nodes at fault, if they are known. A broker and a controller with the same id
+    /// count as one node.
+    nodes: Vec<i64>,
 }
 
 impl Item {
@@ -48,6 +54,7 @@ impl Item {
             subject,
             text: text.into(),
             command: String::new(),
+            nodes: Vec::new(),
         }
     }
 
@@ -61,7 +68,21 @@ impl Item {
     }
 
     pub(super) fn broker(id: BrokerId) -> Self {
-        Self::cluster(format!("broker-{id}"))
+        Self::cluster(format!("broker-{id}")).on([id])
+    }
+
+    pub(super) fn controller(id: ControllerId) -> Self {
+        Self {
+            nodes: vec![id.cast_signed()],
+            ..Self::cluster(controller_name(id))
+        }
+    }
+
+    /// Adds brokers that are at fault.
+    pub(super) fn on(mut self, brokers: impl IntoIterator<Item = BrokerId>) -> Self {
+        self.nodes
+            .extend(brokers.into_iter().map(|id| i64::from(id.0)));
+        self
     }
 
     pub(super) fn topic(name: &str) -> Self {
@@ -81,6 +102,11 @@ impl Item {
         Self::new(Subject::Group(name.to_owned()), name)
     }
 
+    pub(super) fn group_in_topic(group: &str, topic: &str, text: String) -> Self {
+        let (group, topic) = (group.to_owned(), topic.to_owned());
+        Self::new(Subject::GroupInTopic { group, topic }, text)
+    }
+
     /// Appends a space and `detail`, which must name no other topic, group or transactional id.
     pub(super) fn detail(mut self, detail: impl Display) -> Self {
         self.text = format!("{} {detail}", self.text);
@@ -97,50 +123,49 @@ type Advise = Box<dyn Fn(&[Item]) -> String + Send + Sync>;
 
 /// A problem or a note, with all the items that it applies to. Without items it is not reported.
 pub(crate) struct Finding {
-    pub(super) code: &'static str,
-    pub(super) count: usize,
+    pub(crate) code: HealthCode,
+    pub(crate) severity: Severity,
+    pub(crate) count: usize,
+    /// Set by [`arrange`].
+    pub(crate) caused_by: Option<HealthCode>,
     items: Vec<Item>,
-    /// `None` for a note.
-    cause: Option<String>,
-    /// A problem's cure, or a note's meaning.
-    advice: String,
+    meaning: String,
+    remedy: String,
     advise: Option<Advise>,
 }
 
 impl Finding {
-    /// A finding that makes the cluster unhealthy. Every caller sees `cause` and `cure`.
-    pub(super) fn problem(
-        code: &'static str,
-        items: impl IntoIterator<Item = Item>,
-        cause: impl Into<String>,
-        cure: impl Into<String>,
-    ) -> Self {
-        Self {
-            cause: Some(cause.into()),
-            ..Self::note(code, items, cure)
-        }
-    }
-
-    /// A finding that leaves the cluster healthy. Every caller sees `meaning`.
-    pub(super) fn note(
-        code: &'static str,
-        items: impl IntoIterator<Item = Item>,
-        meaning: impl Into<String>,
-    ) -> Self {
+    /// A finding with its code's severity, meaning and remedy.
+    pub(super) fn new(code: HealthCode, items: impl IntoIterator<Item = Item>) -> Self {
         let mut items = Vec::from_iter(items);
         // The internal topics' many partitions would otherwise fill the sample.
         items.sort_by_key(Item::is_internal);
+        let definition = code.definition();
         Self {
             code,
+            severity: definition.severity,
             count: items.len(),
+            caused_by: None,
             items,
-            cause: None,
-            advice: meaning.into(),
+            meaning: definition.meaning.to_owned(),
+            remedy: definition.remedy.to_owned(),
             advise: None,
         }
     }
 
-    /// Ends the cure or meaning with text built from the caller's sample, which may be empty.
+    /// Replaces the general meaning with a specific one, which every caller sees.
+    pub(super) fn meaning(mut self, meaning: impl Into<String>) -> Self {
+        self.meaning = meaning.into();
+        self
+    }
+
+    /// Replaces the general remedy with a specific one, which every caller sees.
+    pub(super) fn remedy(mut self, remedy: impl Into<String>) -> Self {
+        self.remedy = remedy.into();
+        self
+    }
+
+    /// Ends the remedy with text built from the caller's sample, which may be empty.
     pub(super) fn advise(
         mut self,
         advise: impl Fn(&[Item]) -> String + Send + Sync + 'static,
@@ -149,8 +174,10 @@ impl Finding {
         self
     }
 
-    pub(super) fn is_problem(&self) -> bool {
-        self.cause.is_some()
+    /// Makes this a note without an alert, for a case that harms nobody yet.
+    pub(super) fn informational(mut self) -> Self {
+        self.severity = Severity::Info;
+        self
     }
 
     /// Reports `count` instead of the number of items.
@@ -158,6 +185,58 @@ impl Finding {
         self.count = count;
         self
     }
+
+    fn nodes(&self) -> BTreeSet<i64> {
+        self.items
+            .iter()
+            .flat_map(|item| &item.nodes)
+            .copied()
+            .collect()
+    }
+
+    /// Returns the root cause among the `earlier` findings. If this one names nodes, those findings
+    /// must account for all of them, so that a second fault is not hidden beneath the first.
+    fn root_cause(&self, earlier: &[Self]) -> Option<HealthCode> {
+        let (nodes, possible) = (self.nodes(), self.code.definition().causes);
+        let causes = earlier.iter().filter(|cause| {
+            possible.contains(&cause.code)
+                && cause.severity != Severity::Info
+                && (nodes.is_empty() || !cause.nodes().is_disjoint(&nodes))
+        });
+        let explained = BTreeSet::from_iter(causes.clone().flat_map(Self::nodes));
+        let first = causes
+            .clone()
+            .next()
+            .filter(|_| nodes.is_subset(&explained))?;
+        Some(first.caused_by.unwrap_or(first.code))
+    }
+}
+
+/// Drops the empty findings, and lists the others by the table's order, each cause followed by its
+/// consequences.
+pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(findings.into_iter().filter(|finding| finding.count > 0));
+    findings.sort_by_key(|finding| finding.code);
+    for index in 0..findings.len() {
+        let cause = findings[index].root_cause(&findings[..index]);
+        findings[index].caused_by = cause;
+        if findings[index].severity.is_problem() {
+            // A note that explains a problem is listed among the problems, above it.
+            let notes = findings
+                .iter_mut()
+                .filter(|it| it.severity == Severity::Notice);
+            for note in notes.filter(|note| Some(note.code) == cause) {
+                note.severity = Severity::Warning;
+            }
+        }
+    }
+    findings.sort_by_key(|it| {
+        (
+            it.severity == Severity::Info,
+            it.caused_by.unwrap_or(it.code),
+        )
+    });
+    findings
 }
 
 /// Builds the report from the items whose subject `is_visible`.
@@ -166,30 +245,45 @@ pub(super) fn report(
     is_visible: impl Fn(&Subject) -> bool,
 ) -> Health {
     let (mut reasons, mut notes) = (Vec::new(), Vec::new());
-    for finding in findings.into_iter().filter(|finding| finding.count > 0) {
+    for finding in arrange(findings) {
         let visible = finding
             .items
             .into_iter()
             .filter(|item| is_visible(&item.subject));
         let sample: Vec<Item> = visible.take(SAMPLE).collect();
-        let mut advice = finding.advice;
-        advice.extend(finding.advise.map(|advise| advise(&sample)));
+        let mut remedy = finding.remedy;
+        remedy.extend(finding.advise.map(|advise| advise(&sample)));
         let sample = sample.into_iter().map(|item| item.text).collect();
-        let (code, count) = (finding.code.to_owned(), finding.count);
-        match finding.cause {
-            Some(cause) => reasons.push(HealthReason {
+        let (code, count) = (finding.code.name().to_owned(), finding.count);
+        let severity = Some(finding.severity.name().to_owned());
+        let fault = Some(finding.code.definition().fault.name().to_owned());
+        let caused_by = finding.caused_by.map(|cause| cause.name().to_owned());
+        if finding.severity.is_problem() {
+            let (cause, cure) = (finding.meaning, remedy);
+            reasons.push(HealthReason {
                 code,
                 count,
                 sample,
                 cause,
-                cure: advice,
-            }),
-            None => notes.push(HealthNote {
+                cure,
+                severity,
+                fault,
+                caused_by,
+            });
+        } else {
+            let meaning = match remedy.is_empty() {
+                true => finding.meaning,
+                false => format!("{}. {}", finding.meaning, capitalized(&remedy)),
+            };
+            notes.push(HealthNote {
                 code,
                 count,
                 sample,
-                meaning: advice,
-            }),
+                meaning,
+                severity,
+                fault,
+                caused_by,
+            });
         }
     }
     Health {
@@ -211,10 +305,59 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_consequence_is_listed_beneath_the_cause_that_accounts_for_its_nodes() {
+        // Each finding is a code with its nodes. In the report, `<` precedes the cause.
+        let rows = [
+            (
+                "UNDER_REPLICATED_PARTITIONS:2 SLOW_DISK:3 CONTROLLERS_UNREACHABLE:2 FENCED_BROKERS:2",
+                "FENCED_BROKERS CONTROLLERS_UNREACHABLE<FENCED_BROKERS \
+                 UNDER_REPLICATED_PARTITIONS<FENCED_BROKERS SLOW_DISK",
+            ),
+            (
+                "UNDER_REPLICATED_PARTITIONS:23 CONTROLLERS_UNREACHABLE:1 FENCED_BROKERS:2",
+                "FENCED_BROKERS CONTROLLERS_UNREACHABLE UNDER_REPLICATED_PARTITIONS",
+            ),
+            (
+                "ARCHIVE_BEHIND: LEADERLESS_PARTITIONS:1 DISK_FULL:1",
+                "DISK_FULL LEADERLESS_PARTITIONS<DISK_FULL ARCHIVE_BEHIND<DISK_FULL",
+            ),
+            (
+                "ARCHIVE_UNCHECKED: SHARE_GROUPS_UNKNOWN: BROKERS_NOT_INSPECTED:3",
+                "BROKERS_NOT_INSPECTED ARCHIVE_UNCHECKED<BROKERS_NOT_INSPECTED \
+                 SHARE_GROUPS_UNKNOWN<BROKERS_NOT_INSPECTED",
+            ),
+            (
+                "UNDER_REPLICATED_PARTITIONS:1 REPLICATION_STALLED:1",
+                "REPLICATION_STALLED UNDER_REPLICATED_PARTITIONS<REPLICATION_STALLED",
+            ),
+            ("REPLICATION_STALLED:1", ""),
+        ];
+        for (found, expected) in rows {
+            let findings = found.split(' ').map(|finding| {
+                let (code, nodes) = finding.split_once(':').unwrap();
+                let nodes = nodes.bytes().map(|digit| BrokerId((digit - b'0').into()));
+                Finding::new(
+                    HealthCode::named(code).unwrap(),
+                    [Item::cluster("").on(nodes)],
+                )
+            });
+            let listed =
+                unfiltered(findings)
+                    .reasons
+                    .into_iter()
+                    .map(|reason| match reason.caused_by {
+                        Some(cause) => format!("{}<{cause}", reason.code),
+                        None => reason.code,
+                    });
+            assert_eq!(Vec::from_iter(listed).join(" "), expected);
+        }
+    }
+
+    #[test]
     fn the_sample_lists_internal_topics_last() {
         let internal = (0..50).map(|index| Item::partition("__consumer_offsets", index));
         let items = internal.chain([Item::partition("pay", 0), Item::topic("orders")]);
-        let health = unfiltered([Finding::problem("CODE", items, "", "")]);
+        let health = unfiltered([Finding::new(HealthCode::LostRecords, items)]);
         assert_eq!(
             health.reasons[0].sample[..3],
             ["pay-0", "orders", "__consumer_offsets-0"]
@@ -225,7 +368,8 @@ mod tests {
     fn hidden_items_are_counted_but_take_no_place_in_the_sample_or_the_cure() {
         let hidden = (0..20).map(|index| Item::partition("payroll", index).command("payroll"));
         let visible = (0..20).map(|index| Item::partition("pay", index).command("pay"));
-        let finding = Finding::problem("CODE", hidden.chain(visible), "", "fix ")
+        let finding = Finding::new(HealthCode::LostRecords, hidden.chain(visible))
+            .remedy("fix ")
             .advise(|sample| sample[0].command.clone());
         let health = report([finding], |it| *it == Subject::Topic("pay".to_owned()));
         let reason = &health.reasons[0];

@@ -1,28 +1,25 @@
 //! Reports open transactions that no coordinator will end.
 
 use kuorum_admin_api::HangingTransaction;
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 
-use super::Context;
 use super::finding::{Finding, Item, Subject};
+use crate::Admin;
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    if !cx.admin.active.may_decide() {
+pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<Finding> {
+    if !admin.active.may_decide() {
         return Vec::new();
     }
-    let hanging = cx.admin.broker_client.hanging(cx.image).await;
+    let hanging = admin.broker_client.hanging(image).await;
     vec![finding(&hanging.items)]
 }
 
 pub(super) fn finding(hanging: &[HangingTransaction]) -> Finding {
     let count = hanging.len();
-    Finding::problem(
-        "HANGING_TRANSACTIONS",
-        hanging.iter().map(item),
-        "a transaction is open in a partition, and its coordinator does not end it: read_committed \
-         consumers are blocked",
-        "",
-    )
-    .advise(move |sample| cure(sample, count))
+    Finding::new(HealthCode::HangingTransactions, hanging.iter().map(item))
+        .remedy("")
+        .advise(move |sample| cure(sample, count))
 }
 
 fn item(open: &HangingTransaction) -> Item {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_controller_core::quorum::{ControllerId, advice_for_slow_writes, controller_name};
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::presence::NodeReport;
 use kuorum_protocol::BrokerId;
 use kuorum_rules::impairments::is_slow_disk;
@@ -10,7 +11,7 @@ use kuorum_rules::impairments::is_slow_disk;
 use super::Context;
 use super::finding::{Finding, Item};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let quorum = &cx.admin.quorum;
     let (mut controllers, mut brokers) = (quorum.node_reports(), cx.admin.active.broker_reports());
     for report in controllers.values_mut().chain(brokers.values_mut()) {
@@ -24,10 +25,9 @@ fn findings(
     brokers: &BTreeMap<BrokerId, NodeReport>,
 ) -> Vec<Finding> {
     let nodes = || {
-        let controller = |id| Item::cluster(controller_name(id));
         let controllers = controllers
             .iter()
-            .map(move |(id, it)| (controller(*id), it));
+            .map(move |(id, it)| (Item::controller(*id), it));
         controllers.chain(brokers.iter().map(|(id, it)| (Item::broker(*id), it)))
     };
     let links = nodes().filter_map(|(node, report)| {
@@ -46,43 +46,22 @@ fn findings(
         let others = others.filter_map(|(_, it)| it.write_ms);
         let lasting = report.write_ms.filter(|ms| is_slow_disk(*ms, others));
         let ms = report.slow_write_ms.or(lasting)?;
-        Some(Item::cluster(controller_name(*id)).detail(format!("({ms} ms)")))
+        Some(Item::controller(*id).detail(format!("({ms} ms)")))
     });
     let slowest = controllers.values().filter_map(|it| it.slow_write_ms).max();
-    let advice = slowest.map_or_else(
-        || "check the disk of metadata.log.dir, and what else uses it".to_owned(),
-        advice_for_slow_writes,
-    );
+    let mut disks = Finding::new(HealthCode::SlowQuorumDisk, disks);
+    if let Some(ms) = slowest {
+        disks = disks.remedy(advice_for_slow_writes(ms));
+    }
     vec![
-        Finding::note(
-            "CONTROLLER_LINK_DOWN",
-            links,
-            "these nodes cannot reach a controller that is up, so the next failover may fence a \
-             broker or fail; check firewalls and routes to its controller.listener",
-        ),
-        Finding::note(
-            "SLOW_NAME_LOOKUPS",
-            lookups,
-            "name lookups (DNS) are slow or fail; these nodes use the last good answers, and will \
-             be slow to restart or to notice a changed address",
-        ),
-        Finding::note(
-            "SLOW_QUORUM_DISK",
-            disks,
-            format!("slow syncs delay the quorum, and can prevent elections; {advice}"),
-        ),
-        Finding::note(
-            "LOG_BLOCKED",
+        Finding::new(HealthCode::ControllerLinkDown, links),
+        Finding::new(HealthCode::SlowNameLookups, lookups),
+        disks,
+        Finding::new(
+            HealthCode::LogBlocked,
             nodes().filter_map(|(node, it)| it.log_blocked.then_some(node)),
-            "the stderr of these nodes fails or is not read, so their log lines are delayed or \
-             lost; records are not affected",
         ),
-        Finding::note(
-            "CLOCK_SKEW",
-            skewed_clocks(brokers),
-            "these nodes' clocks differ from the time by which brokers expire records; check time \
-             synchronisation (NTP) on all nodes",
-        ),
+        Finding::new(HealthCode::ClockSkew, skewed_clocks(brokers)),
     ]
 }
 
@@ -93,7 +72,7 @@ fn skewed_clocks(brokers: &BTreeMap<BrokerId, NodeReport>) -> Vec<Item> {
     let controllers = brokers.values().flat_map(|it| &it.clock_skew.controllers);
     let controllers = BTreeMap::from_iter(controllers.copied())
         .into_iter()
-        .map(|(id, seconds)| (Item::cluster(controller_name(id)), seconds));
+        .map(|(id, seconds)| (Item::controller(id), seconds));
     own.chain(controllers)
         .map(|(node, seconds)| node.detail(format!("({seconds:+} s)")))
         .collect()
@@ -151,8 +130,8 @@ mod tests {
                 "CONTROLLER_LINK_DOWN broker-7 cannot reach controller-2",
                 "SLOW_NAME_LOOKUPS broker-7 (slow)",
                 "SLOW_QUORUM_DISK controller-2 (900 ms)",
-                "LOG_BLOCKED broker-7",
                 "CLOCK_SKEW broker-7 (+90 s); controller-1 (-70 s)",
+                "LOG_BLOCKED broker-7",
             ]
         );
         assert!(

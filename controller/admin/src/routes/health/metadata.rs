@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use kuorum_metadata::config_def::Durability;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
@@ -13,7 +14,7 @@ use kuorum_rules::lost_partitions::is_restorable;
 use super::Context;
 use super::finding::{Finding, Item, SAMPLE};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     findings(cx.image)
 }
 
@@ -24,19 +25,15 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
         // The controller quorum is being recovered from a disaster. Until an operator confirms the
         // recovery, every broker is fenced and every partition is offline. Report only the pending
         // recovery, because the usual advice for those problems does not apply.
-        return vec![Finding::problem(
-            "RECOVERY_PENDING",
+        return vec![Finding::new(
+            HealthCode::RecoveryPending,
             [Item::cluster("cluster")],
-            "the quorum was recovered, and the brokers serve nothing until that is confirmed",
-            "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
         )];
     }
     if !image.brokers().any(|broker| broker.is_active()) {
-        reasons.push(Finding::problem(
-            "NO_ACTIVE_BROKER",
+        reasons.push(Finding::new(
+            HealthCode::NoActiveBroker,
             [Item::cluster("cluster")],
-            "no broker is registered and unfenced",
-            "start a broker; if one runs, its log says why it is not admitted",
         ));
     }
     // Do not report a fenced broker that has been decommissioned and has no replicas left, because
@@ -44,19 +41,13 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
     let fenced = image.brokers().filter(|broker| {
         broker.fenced && !(broker.decommissioning && image.load(broker.id).replicas == 0)
     });
-    reasons.push(Finding::problem(
-        "FENCED_BROKERS",
+    reasons.push(Finding::new(
+        HealthCode::FencedBrokers,
         fenced.map(|broker| Item::broker(broker.id)),
-        "a broker is stopped, cut off, or not caught up yet",
-        "start it again, or restore its network; its log says why it is not admitted. If it is \
-         gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
     ));
-    reasons.push(Finding::problem(
-        "OFFLINE_LOG_DIRECTORIES",
-        offline_directories(image).into_iter().map(Item::cluster),
-        "a log directory has failed or did not come back with its broker: its replicas are out of sync and cannot lead",
-        "the broker's log says what went wrong. A disk that hung is used again once it responds; \
-         otherwise repair or replace it and start the broker again",
+    reasons.push(Finding::new(
+        HealthCode::OfflineLogDirectories,
+        offline_directories(image),
     ));
     reasons.extend(offline_partitions(image));
     reasons.extend(under_min_isr(image));
@@ -68,13 +59,21 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
         image,
         under_replicated().map(|(_, _, partition)| &**partition),
     );
-    reasons.push(Finding::problem(
-        "UNDER_REPLICATED_PARTITIONS",
-        under_replicated().map(|(topic, index, _)| Item::partition(&topic.name, index)),
-        "a replica is down or too far behind",
-        cure,
-    ));
+    reasons.push(
+        Finding::new(
+            HealthCode::UnderReplicatedPartitions,
+            under_replicated().map(|(topic, index, found)| {
+                Item::partition(&topic.name, index).on(out_of_sync(found))
+            }),
+        )
+        .remedy(cure),
+    );
     reasons
+}
+
+fn out_of_sync(partition: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    let replicas = partition.replicas.iter().copied();
+    replicas.filter(|replica| !partition.isr.contains(replica))
 }
 
 /// Returns advice for getting these partitions back in sync: start the brokers that are down, and
@@ -124,7 +123,7 @@ fn inactive_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
 
 /// Describes each offline log directory: one to which the metadata assigns replicas, but which its
 /// broker does not list among its working directories.
-fn offline_directories(image: &MetadataImage) -> Vec<String> {
+fn offline_directories(image: &MetadataImage) -> Vec<Item> {
     let mut offline: BTreeMap<(BrokerId, DirectoryId), usize> = BTreeMap::new();
     for (_, _, partition) in image.partitions() {
         for replica in &partition.replicas {
@@ -138,12 +137,15 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
     }
     offline
         .into_iter()
-        .map(|((broker, directory), replicas)| match directory {
-            DirectoryId::LOST => format!(
-                "broker-{broker}, not created because a directory failed or hangs: \
+        .map(|((broker, directory), replicas)| {
+            let text = match directory {
+                DirectoryId::LOST => format!(
+                    "broker-{broker}, not created because a directory failed or hangs: \
                      {replicas} replica(s)"
-            ),
-            _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
+                ),
+                _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
+            };
+            Item::cluster(text).on([broker])
         })
         .collect()
 }
@@ -203,12 +205,10 @@ fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
         }
         reasons.push(state.to_reason(image, &found));
     }
-    reasons.push(Finding::problem(
-        "LEADERLESS_PARTITIONS",
+    reasons.push(Finding::new(
+        HealthCode::LeaderlessPartitions,
         rest.into_iter()
             .map(|(topic, index)| Item::partition(&topic, index)),
-        "no replica with all committed records is alive",
-        "start the brokers in their isr and elr",
     ));
     reasons
 }
@@ -218,15 +218,19 @@ impl LeaderlessState {
         if self.is_restorable {
             const COMMAND: &str = "kuorum archive restore-lost";
             let items = found.iter();
-            return Finding::problem(
-                "LEADERLESS_PARTITIONS",
-                items.map(|(topic, index)| Item::partition(topic, *index).command(COMMAND)),
-                "every replica has started with an empty log",
-                format!(
-                    "if the old disks exist, put them back. Otherwise bring these partitions back \
+            return Finding::new(
+                HealthCode::LeaderlessPartitions,
+                items.map(|(topic, index)| {
+                    Item::partition(topic, *index)
+                        .command(COMMAND)
+                        .on(self.replicas.clone())
+                }),
+            )
+            .meaning("every replica has started with an empty log")
+            .remedy(format!(
+                "if the old disks exist, put them back. Otherwise bring these partitions back \
                      as of the newest restore point, with whole transactions: {COMMAND}"
-                ),
-            );
+            ));
         }
         let complete: Vec<BrokerId> = self.isr.iter().chain(&self.elr).copied().collect();
         let down: Vec<String> = complete
@@ -286,9 +290,12 @@ impl LeaderlessState {
             }
         };
         let items = found.iter().map(|(topic, index)| {
-            Item::partition(topic, *index).command(elect_command(topic, index))
+            let item = Item::partition(topic, *index).command(elect_command(topic, index));
+            item.on(complete.iter().chain(&self.last_known).copied())
         });
-        let finding = Finding::problem("LEADERLESS_PARTITIONS", items, cause, start + &force);
+        let finding = Finding::new(HealthCode::LeaderlessPartitions, items)
+            .meaning(cause)
+            .remedy(start + &force);
         if candidate.is_none() {
             return finding;
         }
@@ -338,28 +345,20 @@ fn under_min_isr(image: &MetadataImage) -> [Finding; 2] {
             let in_sync = partition.isr.len();
             Item::partition(&topic.name, index)
                 .detail(format!("({in_sync} of {min} in sync{capped})"))
+                .on(out_of_sync(partition))
         })
     };
     let start = |unclean: bool| cure(image, under(unclean).map(|(_, _, partition)| &**partition));
     [
-        Finding::problem(
-            "UNDER_MIN_ISR_PARTITIONS",
-            found(false),
-            "fewer replicas are in sync than min.insync.replicas: acks=all is refused and nothing new becomes readable",
-            start(false),
-        ),
-        Finding::problem(
-            "UNDER_MIN_ISR_PARTITIONS",
-            found(true),
+        Finding::new(HealthCode::UnderMinIsrPartitions, found(false)).remedy(start(false)),
+        Finding::new(HealthCode::UnderMinIsrPartitions, found(true)).meaning(
             "unclean.leader.election.enable=true keeps a leader, but fewer replicas are in sync \
              than min.insync.replicas: acks=all is refused all the same (NOT_ENOUGH_REPLICAS) and \
-             nothing new becomes readable",
-            format!(
+             nothing new becomes readable").remedy(format!(
                 "{}; to take writes from fewer replicas lower min.insync.replicas of the topic as \
                  well, at the price that one more failure loses them",
                 start(true)
-            ),
-        ),
+            )),
     ]
 }
 

@@ -5,7 +5,8 @@
 //! controller cannot forward the request to the active one, it responds itself and reports that as
 //! a problem.
 //!
-//! To add a check, write a module that returns [`Finding`]s and list it in [`CHECKS`].
+//! To add a check, declare its code in `kuorum_metadata::health`, write a module that returns
+//! [`Finding`]s, and list it in [`CHECKS`].
 
 pub(super) mod archive;
 mod balancer;
@@ -15,8 +16,10 @@ mod coordinator_topics;
 mod damaged_logs;
 mod disks;
 pub(super) mod finding;
+mod gauge;
+mod groups;
 mod hanging_transactions;
-mod listeners;
+pub(super) mod listeners;
 mod machines;
 mod metadata;
 pub(super) mod mirrors;
@@ -27,7 +30,7 @@ mod rebuilt_files;
 mod replication;
 mod security;
 mod share_groups;
-mod stuck_groups;
+mod silent_brokers;
 #[cfg(test)]
 mod tests;
 mod timestamps;
@@ -39,47 +42,47 @@ pub(super) mod voters;
 
 use axum::Extension;
 use axum::extract::State;
-use futures_util::future::{BoxFuture, join_all};
 use kuorum_admin_api::Health;
+use kuorum_controller_core::broker_client::HealthReports;
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 
 use crate::Admin;
 use crate::auth::access::Access;
 use crate::http::context::Json;
 use crate::http::extract::{NoParameters, Query};
 use finding::Finding;
+pub use gauge::HealthGauge;
 pub(super) use visibility::report_for;
 
-/// The input of a check. All checks of one request see the same image.
+/// The input of a check. All checks of one request see the same image and the same reports.
 struct Context<'a> {
     admin: &'a Admin,
     image: &'a MetadataImage,
+    brokers: &'a HealthReports,
 }
 
-type Check = for<'a> fn(&'a Context<'a>) -> BoxFuture<'a, Vec<Finding>>;
-
-/// The checks run concurrently, and are reported in this order, after the quorum's findings.
-const CHECKS: &[Check] = &[
-    |cx| Box::pin(orphans::check(cx)),
-    |cx| Box::pin(broker_links::check(cx)),
-    |cx| Box::pin(truncations::check(cx)),
-    |cx| Box::pin(metadata::check(cx)),
-    |cx| Box::pin(damaged_logs::check(cx)),
-    |cx| Box::pin(hanging_transactions::check(cx)),
-    |cx| Box::pin(coordinator_topics::check(cx)),
-    |cx| Box::pin(listeners::check(cx)),
-    |cx| Box::pin(config_files::check(cx)),
-    |cx| Box::pin(replication::check(cx)),
-    |cx| Box::pin(notes::check(cx)),
-    |cx| Box::pin(machines::check(cx)),
-    |cx| Box::pin(timestamps::check(cx)),
-    |cx| Box::pin(security::check(cx)),
-    |cx| Box::pin(rebuilt_files::check(cx)),
-    |cx| Box::pin(balancer::check(cx)),
-    |cx| Box::pin(mirrors::check(cx)),
-    |cx| Box::pin(archive::findings(cx.admin, cx.image)),
-    |cx| Box::pin(share_groups::check(cx)),
-    |cx| Box::pin(stuck_groups::check(cx)),
+/// The checks that send no request of their own.
+const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
+    archive::check,
+    broker_links::check,
+    config_files::check,
+    coordinator_topics::check,
+    damaged_logs::check,
+    groups::check,
+    listeners::check,
+    machines::check,
+    metadata::check,
+    mirrors::check,
+    notes::check,
+    orphans::check,
+    rebuilt_files::check,
+    replication::check,
+    share_groups::check,
+    silent_brokers::check,
+    timestamps::check,
+    truncations::check,
+    unconfirmed_brokers::check,
 ];
 
 /// Returns the cluster's health, with the cause of each problem and how to fix it. Topics, groups
@@ -91,32 +94,43 @@ pub(crate) async fn get(
     _: Query<NoParameters>,
 ) -> Json<Health> {
     unconfirmed_brokers::wait_for_contact(&admin).await;
-    let image = admin.quorum.image();
-    let cx = Context {
-        admin: &admin,
-        image: &image,
-    };
-    let checks = join_all(CHECKS.iter().map(|check| check(&cx)));
-    let (voters, checked) = tokio::join!(voters::check(&admin), checks);
+    Json(report_for(&access, examine(&admin).await))
+}
+
+/// Runs all checks. Some of the findings may be empty.
+async fn examine(admin: &Admin) -> Vec<Finding> {
+    let image = &*admin.quorum.image();
+    let (voters, brokers, controllers, hanging, balancer) = tokio::join!(
+        Box::pin(voters::check(admin)),
+        Box::pin(admin.broker_client.health(image)),
+        Box::pin(security::controller_reports(admin)),
+        Box::pin(hanging_transactions::check(admin, image)),
+        Box::pin(balancer::check(admin, image)),
+    );
     let silent = voters.iter().filter(|voter| !voter.responds());
     let mut findings = quorum::findings(
         admin.active.may_decide(),
         admin.quorum.is_initialised(),
         voters.len(),
-        silent.map(voters::Checked::name).collect(),
+        silent.map(voters::Checked::item).collect(),
     );
-    findings.extend(voters::problems(&admin, &voters));
+    findings.extend(voters::problems(admin, &voters));
     findings.extend(voter_directories::findings(&voters));
     // A controller outside the quorum has stale metadata or none, so its other checks mean nothing.
-    let is_excluded = |it: &Finding| it.code == voters::NOT_A_VOTER && it.count > 0;
+    let is_excluded = |it: &Finding| it.code == HealthCode::NotAVoter && it.count > 0;
     if findings.iter().any(is_excluded) {
         findings.retain(is_excluded);
     } else if !voters.is_empty() {
-        // Not in `CHECKS`, because this controller may have become active while those ran.
-        findings.push(unconfirmed_brokers::finding(&cx));
+        let cx = Context {
+            admin,
+            image,
+            brokers: &brokers,
+        };
+        findings.extend(CHECKS.iter().flat_map(|check| check(&cx)));
+        findings.extend(hanging.into_iter().chain(balancer));
+        findings.extend(security::check(&cx, controllers));
         findings.extend(disks::findings(&admin.active.impairments(), &voters));
-        findings.extend(checked.into_iter().flatten());
         findings.extend(voters::note(&admin.quorum.status()));
     }
-    Json(report_for(&access, findings))
+    findings
 }

@@ -1,20 +1,22 @@
 //! Health notes about settings and limits in the metadata.
 
 use kuorum_admin_api::durability::{ACKS_DURABILITY, PAGE_CACHE, survives};
-use kuorum_controller_core::quorum::controller_name;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::features::{FEATURES, Feature};
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::METADATA_VERSION;
 
 use super::Context;
 use super::finding::{Finding, Item};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let config = &cx.admin.config;
     let of_startup = config.startup_notes.iter().map(|note| {
-        let node = Item::cluster(controller_name(config.node_id));
-        Finding::note(note.code, [node], note.meaning.clone())
+        let node = Item::controller(config.node_id);
+        Finding::new(note.code, [node])
+            .meaning(&note.meaning)
+            .remedy("")
     });
     of_startup.chain(notes(cx.image)).collect()
 }
@@ -39,12 +41,20 @@ pub(super) fn older_features(image: &MetadataImage) -> Option<Finding> {
         .iter()
         .map(|feature| format!("--feature {}={}", feature.name, feature.max_level))
         .collect();
-    (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| Finding::note("OLDER_FEATURE_LEVELS", older.iter().map(|it| Item::cluster(format!("{} is {}", it.name, image.feature(it.name)))), format!(
-            "the cluster uses the feature levels of an earlier version. When all controllers and \
+    (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| {
+        Finding::new(
+            HealthCode::OlderFeatureLevels,
+            older
+                .iter()
+                .map(|it| Item::cluster(format!("{} is {}", it.name, image.feature(it.name)))),
+        )
+        .remedy(format!(
+            "when all controllers and \
              brokers run this version, and you will not roll back, raise the levels: kuorum \
              features upgrade {}",
             wanted.join(" ")
-        )))
+        ))
+    })
 }
 
 /// Reports brokers that have reached at least 80 % of their replica limit.
@@ -58,12 +68,8 @@ fn nearly_full(image: &MetadataImage) -> Option<Finding> {
             is_nearly_full.then(|| format!("broker {} holds {holds} of {limit}", broker.id))
         })
         .collect();
-    (!full.is_empty()).then(|| Finding::note("REPLICA_LIMIT_NEAR", full.iter().map(Item::cluster), format!(
-            "{} broker(s) hold 80 % or more of their replica limit, which is half of their open \
-             file limit; topics that do not fit are refused. Raise the open file limit (ulimit \
-             -Hn) and restart them, or add brokers",
-            full.len()
-        )))
+    (!full.is_empty())
+        .then(|| Finding::new(HealthCode::ReplicaLimitNear, full.iter().map(Item::cluster)))
 }
 
 /// Reports topics configured with `acks.durability=page.cache`.
@@ -77,15 +83,18 @@ fn relaxed_durability(image: &MetadataImage) -> Option<Finding> {
     }
     let partitions: usize = relaxed.iter().map(|topic| topic.partitions.len()).sum();
     let survives = survives(PAGE_CACHE, 1, false).expect("it is one of the values");
-    Some(Finding::note(
-        "PAGE_CACHE_DURABILITY",
-        relaxed.iter().map(|topic| {
-            Item::topic(&topic.name).detail(format!("({} partition(s))", topic.partitions.len()))
-        }),
-        format!(
+    Some(
+        Finding::new(
+            HealthCode::PageCacheDurability,
+            relaxed.iter().map(|topic| {
+                Item::topic(&topic.name)
+                    .detail(format!("({} partition(s))", topic.partitions.len()))
+            }),
+        )
+        .meaning(format!(
             "{} topic(s) with {partitions} partition(s) in all have \
              {ACKS_DURABILITY}={PAGE_CACHE}: an acknowledged record survives {survives}",
             relaxed.len()
-        ),
-    ))
+        )),
+    )
 }

@@ -5,30 +5,28 @@
 //! Invariant: while a broker holds records that the cluster does not serve, the health check
 //! reports their location.
 
-use kuorum_metadata::ownership::FOREIGN_QUORUM_ADVICE;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::internal::StrayLog;
 use kuorum_protocol::BrokerId;
 
 use super::Context;
 use super::finding::{Finding, Item};
 
-const STRAY_ADVICE: &str = "look at the records with `kuorum dump-log`, then delete the \
-    directories or move them out of log.dirs";
-
 /// Reports brokers whose data belongs to another controller quorum, and stray logs, which brokers
-/// no longer use but have kept on disk. The brokers are asked for their stray logs only if this
-/// controller is active.
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let Context { admin, image } = *cx;
+/// no longer use but have kept on disk.
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let Context {
+        admin,
+        image,
+        brokers,
+    } = *cx;
     let mut foreign = admin
         .active
         .foreign_brokers()
         .list(admin.clock.now().monotonic);
     foreign.retain(|broker| !image.is_active(*broker));
-    let strays = match admin.active.may_decide() {
-        true => admin.broker_client.strays(image).await,
-        false => Vec::new(),
-    };
+    let strays = brokers.each(|report| &report.strays);
+    let strays = Vec::from_iter(strays.map(|(broker, stray)| (broker, stray.clone())));
     report(&foreign, &strays)
 }
 
@@ -40,27 +38,14 @@ fn report(foreign: &[BrokerId], strays: &[(BrokerId, StrayLog)]) -> Vec<Finding>
             .map(|(broker, stray)| Item::any_topic(format!("broker-{broker}: {}", stray.path)))
     };
     vec![
-        Finding::problem(
-            "BROKERS_OF_ANOTHER_QUORUM",
+        Finding::new(
+            HealthCode::BrokersOfAnotherQuorum,
             foreign.iter().copied().map(Item::broker),
-            "a broker refuses to join, because another controller quorum created its logs: the \
-             controllers were probably formatted again",
-            FOREIGN_QUORUM_ADVICE,
         ),
-        Finding::problem(
-            "STRAY_LOGS",
-            paths(true),
-            "a broker keeps records that the cluster does not serve and that may exist nowhere \
-             else; its log says why",
-            STRAY_ADVICE,
-        ),
+        Finding::new(HealthCode::StrayLogs, paths(true)),
         // Usually harmless: a power cut can leave a new log without its topic id, and the broker
         // then replicates the partition again from the leader.
-        Finding::note(
-            "UNIDENTIFIED_LOGS",
-            paths(false),
-            format!("logs without a topic id were set aside: {STRAY_ADVICE}"),
-        ),
+        Finding::new(HealthCode::UnidentifiedLogs, paths(false)),
     ]
 }
 

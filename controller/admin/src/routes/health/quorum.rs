@@ -1,5 +1,7 @@
 //! Health checks for the controller quorum as a whole.
 
+use kuorum_metadata::health::HealthCode;
+
 use super::finding::{Finding, Item};
 use crate::http::relay::not_bootstrapped;
 
@@ -8,7 +10,7 @@ pub(super) fn findings(
     is_active: bool,
     bootstrapped: bool,
     voters: usize,
-    silent: Vec<String>,
+    silent: Vec<Item>,
 ) -> Vec<Finding> {
     let mut reasons = Vec::new();
     if !is_active {
@@ -42,28 +44,20 @@ pub(super) fn findings(
                 format!("start all {voters} controllers; from then on a majority is enough"),
             ),
         };
-        let items = silent.iter().map(Item::cluster);
-        reasons.push(Finding::problem("NO_ACTIVE_CONTROLLER", items, cause, cure).counted(1));
+        let items = silent.clone();
+        reasons.push(
+            Finding::new(HealthCode::NoActiveController, items)
+                .meaning(cause)
+                .remedy(cure)
+                .counted(1),
+        );
     }
-    if !silent.is_empty() {
-        let (cause, until) = match bootstrapped {
-            true => (
-                "a controller is stopped, paused or cut off, or has lost its directory and was reformatted",
-                "the quorum works as long as a majority responds. If its directory is lost, format and \
-                 start it, and run `kuorum quorum replace ID`; if it is gone for good, `kuorum quorum \
-                 remove ID`",
-            ),
-            false => (
-                "a controller is stopped, paused or cut off",
-                "a new cluster needs all of them to bootstrap",
-            ),
-        };
-        reasons.push(Finding::problem(
-            "CONTROLLERS_UNREACHABLE",
-            silent.into_iter().map(Item::cluster),
-            cause,
-            format!("start it again, or restore its network; {until}"),
-        ));
-    }
+    let unreachable = Finding::new(HealthCode::ControllersUnreachable, silent);
+    reasons.push(match bootstrapped {
+        true => unreachable,
+        false => unreachable.meaning("a controller is stopped, paused or cut off").remedy(
+            "start it again, or restore its network; a new cluster needs all of them to bootstrap",
+        ),
+    });
     reasons
 }

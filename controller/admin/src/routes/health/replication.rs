@@ -1,5 +1,6 @@
 //! Topics whose replicas or settings do not protect them from a fault on one node.
 
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, TopicImage};
 
@@ -10,7 +11,7 @@ use super::finding::{Finding, Item};
 const REPLICAS: usize = 3;
 const MIN_ISR: usize = 2;
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     findings(cx.image)
 }
 
@@ -31,37 +32,22 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
         }
     }
     vec![
-        Finding::note(
-            "INTERNAL_TOPICS_FEW_REPLICAS",
-            internal,
-            "losing one broker can stop consumer groups or transactions, and losing its disk can \
-             lose their state. Add replicas: ",
-        )
-        .advise(move |sample| {
-            let names: Vec<&str> = sample.iter().map(|it| it.command.as_str()).collect();
-            let names = if names.is_empty() {
-                "TOPIC".to_owned()
-            } else {
-                names.join(" ")
-            };
-            format!("kuorum topics replicate {names} --replication-factor {possible}")
-        }),
-        Finding::note(
-            "TOPICS_WEAK_DURABILITY",
-            weak,
-            "in these replicated topics, a fault on one node can lose acknowledged records or stop \
-             writes. They need three replicas, min.insync.replicas=2 and clean elections. `kuorum \
-             topics replicate TOPIC` raises the first two, and `kuorum configs` changes settings",
-        ),
-        Finding::note(
-            "TOPICS_NOT_REPLICATED",
-            single,
-            format!(
-                "these topics have one replica, so they are offline while its broker is down, and \
-                 lost with its disk. Unless that is intended, add replicas: kuorum topics \
+        Finding::new(HealthCode::InternalTopicsFewReplicas, internal)
+            .remedy("add replicas: ")
+            .advise(move |sample| {
+                let names: Vec<&str> = sample.iter().map(|it| it.command.as_str()).collect();
+                let names = if names.is_empty() {
+                    "TOPIC".to_owned()
+                } else {
+                    names.join(" ")
+                };
+                format!("kuorum topics replicate {names} --replication-factor {possible}")
+            }),
+        Finding::new(HealthCode::TopicsWeakDurability, weak),
+        Finding::new(HealthCode::TopicsNotReplicated, single).remedy(format!(
+            "unless that is intended, add replicas: kuorum topics \
                  replicate TOPIC --replication-factor {possible}"
-            ),
-        ),
+        )),
     ]
 }
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kuorum_controller_core::quorum::controller_name;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
-use kuorum_metadata::rpc::security::{SecurityReport, WarningKind};
+use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_protocol::Timestamp;
 use kuorum_transport::http::client::read_body;
 
@@ -18,10 +19,9 @@ use crate::Admin;
 const TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
-/// Asks every node for a report on its listeners, certificates and authorizer, and turns the
-/// reports into findings. Nodes that are down or run an older release report nothing.
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let Context { admin, image } = *cx;
+/// Asks every controller for a report on its listeners, certificates and authorizer. Another check
+/// reports those that do not answer.
+pub(super) async fn controller_reports(admin: &Admin) -> Vec<(String, SecurityReport)> {
     let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
     let voters = admin.quorum.status().voters.into_iter();
     addresses.extend(voters.map(|(id, voter)| (id, voter.address)));
@@ -32,12 +32,17 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
         };
         Some((controller_name(id), report))
     });
-    let (controllers, brokers) = tokio::join!(
-        join_all(controllers),
-        admin.broker_client.security_reports(image)
-    );
-    let reports = controllers.into_iter().flatten().chain(brokers);
-    findings(reports, admin.clock.now().wall)
+    join_all(controllers).await.into_iter().flatten().collect()
+}
+
+pub(super) fn check(cx: &Context<'_>, controllers: Vec<(String, SecurityReport)>) -> Vec<Finding> {
+    let brokers = cx.brokers.answered.iter();
+    let brokers =
+        brokers.filter_map(|(id, report)| Some((format!("broker-{id}"), report.security.clone()?)));
+    findings(
+        controllers.into_iter().chain(brokers),
+        cx.admin.clock.wall(),
+    )
 }
 
 async fn fetch(admin: &Admin, address: &str) -> Option<SecurityReport> {
@@ -54,7 +59,7 @@ fn findings(
     reports: impl Iterator<Item = (String, SecurityReport)>,
     now: Timestamp,
 ) -> Vec<Finding> {
-    let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
+    let mut found: BTreeMap<HealthCode, Vec<String>> = BTreeMap::new();
     let reports: Vec<_> = reports.collect();
     let uses_acls = reports.iter().any(|(_, report)| report.has_authorizer);
     let running: BTreeSet<String> = reports.iter().map(|(node, _)| node.clone()).collect();
@@ -62,7 +67,7 @@ fn findings(
         let failed = &mut report.failed_connections;
         failed.retain(|it| it.is_rejected || running.contains(&it.node));
         if uses_acls && !report.has_authorizer {
-            let entries = found.entry(WarningKind::AuthorizerMissing).or_default();
+            let entries = found.entry(HealthCode::AuthorizerMissing).or_default();
             entries.push(format!("{node}: authorizer.class.name is not set"));
         }
         for warning in report.warnings(now) {
@@ -70,13 +75,9 @@ fn findings(
             found.entry(warning.kind).or_default().push(entry);
         }
     }
-    let findings = found.into_iter().map(|(kind, entries)| {
-        let items = entries.into_iter().map(Item::cluster);
-        match kind.problem() {
-            Some(cause) => Finding::problem(kind.code(), items, cause, kind.meaning()),
-            None => Finding::note(kind.code(), items, kind.meaning()),
-        }
-    });
+    let findings = found
+        .into_iter()
+        .map(|(code, entries)| Finding::new(code, entries.into_iter().map(Item::cluster)));
     findings.collect()
 }
 

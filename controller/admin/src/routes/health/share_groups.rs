@@ -4,24 +4,37 @@
 use std::collections::BTreeSet;
 
 use kuorum_admin_api::GroupPartition;
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use kuorum_protocol::{PartitionIndex, Timestamp};
 use kuorum_rules::events::{Event, EventKind};
 
 use super::Context;
-use super::finding::{Finding, Item, Subject};
+use super::finding::{Finding, Item};
 
 /// How long the deletion of unfinished records is reported.
 const EXPIRY_REPORTED_MS: i64 = 24 * 60 * 60 * 1000;
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let (active, now) = (&cx.admin.active, cx.admin.clock.now().monotonic);
     let are_used = cx.image.topic(SHARE_GROUP_STATE).is_some()
         || active.demand().is_awaited(SHARE_GROUP_STATE, now);
     if !active.may_decide() || !are_used {
         return Vec::new();
     }
-    let (partitions, missing) = cx.admin.broker_client.share_problems(cx.image).await;
+    let topic = cx.image.topic(CONSUMER_OFFSETS);
+    let mut missing =
+        BTreeSet::from_iter(topic.iter().flat_map(|it| it.partitions.keys()).copied());
+    let mut partitions = Vec::new();
+    for page in cx
+        .brokers
+        .answered
+        .values()
+        .filter_map(|it| it.share_problems.as_ref())
+    {
+        missing.retain(|index| !page.partitions.contains(index));
+        partitions.extend_from_slice(&page.items);
+    }
     let mut found = findings(&partitions, missing);
     found.push(cx.admin.quorum.published().with_history(|history| {
         let events = history.without_routine().rev().map(|it| &**it);
@@ -40,23 +53,16 @@ fn expired<'a>(newest_first: impl Iterator<Item = &'a Event>, now: Timestamp) ->
         }
         _ => None,
     }));
-    Finding::note(
-        "SHARE_RECORDS_EXPIRED",
+    Finding::new(
+        HealthCode::ShareRecordsExpired,
         places
             .into_iter()
             .map(|(group, topic, index)| partition_item(group, topic, index)),
-        "in the last 24 hours, records were deleted before a share group had finished them. The \
-         keys that they blocked continued without them, and their due dead letters have no key or \
-         value. `kuorum events --group GROUP` shows when, and how many",
     )
 }
 
 fn partition_item(group: &str, topic: &str, index: PartitionIndex) -> Item {
-    let subject = Subject::GroupInTopic {
-        group: group.to_owned(),
-        topic: topic.to_owned(),
-    };
-    Item::new(subject, format!("{group} in {topic}-{index}"))
+    Item::group_in_topic(group, topic, format!("{group} in {topic}-{index}"))
 }
 
 /// `missing` are the partitions of `__consumer_offsets` whose groups nobody reported.
@@ -98,44 +104,12 @@ fn findings(
         }
     }
     vec![
-        Finding::problem(
-            "SHARE_KEYS_BLOCKED",
-            blocked,
-            "a record of an ordered share group was rejected or reached the delivery limit, so the \
-             later records of its key are not delivered. If retention or compaction removes it, they \
-             are delivered without it",
-            "`kuorum groups describe GROUP` lists the records. Fix the cause and run `kuorum groups \
-             retry GROUP --all`, or give a record up with `kuorum groups skip`",
-        ),
-        Finding::problem(
-            "DEAD_LETTERS_FAILING",
-            failing,
-            "a share group's dead letters cannot be written, so their records stay unfinished and \
-             retention may delete them",
-            "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the \
-             letters are retried automatically",
-        ),
-        Finding::problem(
-            "SHARE_DELIVERY_FAILING",
-            stalled,
-            "the members of a share group get no records from a partition",
-            "resolve the cluster's other problems first, then read the log of the partition's leader",
-        ),
+        Finding::new(HealthCode::ShareKeysBlocked, blocked),
+        Finding::new(HealthCode::DeadLettersFailing, failing),
+        Finding::new(HealthCode::ShareDeliveryFailing, stalled),
         // Only a note, because a group that works off a backlog fills its window too.
-        Finding::note(
-            "SHARE_WINDOW_FULL",
-            full,
-            "an ordered share group has share.ordering.window.records unfinished records in a \
-             partition, so no key gets newer ones. If the record at that offset is blocked, retry or \
-             skip it. Otherwise its key has a backlog, which is processed one record at a time",
-        ),
-        Finding::problem(
-            "SHARE_GROUPS_UNKNOWN",
-            unknown,
-            "a coordinator or a partition's leader did not report in time, so share groups may have \
-             problems that are not shown",
-            "this passes within seconds after a failover. Otherwise check the brokers",
-        ),
+        Finding::new(HealthCode::ShareWindowFull, full),
+        Finding::new(HealthCode::ShareGroupsUnknown, unknown),
     ]
 }
 
@@ -174,10 +148,10 @@ mod tests {
         assert_eq!(
             Vec::from_iter(health.reasons.iter().map(|it| it.sample.join(", "))),
             [
-                "g in t-0 (2 key(s), the first at offset 7; 2 h left before retention)",
-                "g in t-0 (3 letter(s): no topic; 2 h left before retention)",
                 "g in t-0 (full)",
                 "the groups in __consumer_offsets-4, g in t-1",
+                "g in t-0 (3 letter(s): no topic; 2 h left before retention)",
+                "g in t-0 (2 key(s), the first at offset 7; 2 h left before retention)",
             ]
         );
         assert!(unfiltered(findings(&[], [])).healthy);

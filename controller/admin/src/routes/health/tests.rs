@@ -5,20 +5,19 @@ use std::time::Duration;
 
 use kuorum_admin_api::durability::{PAGE_CACHE, survives};
 use kuorum_admin_api::{HangingTransaction, Health, HealthNote, HealthReason};
-use kuorum_controller_core::broker_client::Merged;
 use kuorum_controller_core::coordinator_topics::Demand;
 use kuorum_metadata::command::{Command, CreateTopics, NewTopic};
 use kuorum_metadata::image::{METADATA_VERSION, RESTORE_LEVEL};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionRecord, RegisterBroker};
+use kuorum_metadata::rpc::health::GroupNote;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::{BrokerId, DirectoryId, IncarnationId, Monotonic, Timestamp, TopicId};
 use uuid::Uuid;
 
-use super::finding::{Subject, report, unfiltered};
+use super::finding::{Item, Subject, report, unfiltered};
 use super::notes::older_features;
 use super::{
-    coordinator_topics, damaged_logs, hanging_transactions, metadata, quorum, stuck_groups,
-    timestamps,
+    coordinator_topics, damaged_logs, groups, hanging_transactions, metadata, quorum, timestamps,
 };
 
 fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
@@ -251,9 +250,9 @@ fn a_damaged_log_is_reported_with_its_location() {
         serde_json::from_value(report).expect("a report"),
     );
     let health = unfiltered(damaged_logs::findings(&image, vec![report]));
-    assert_eq!(health.reasons[0].sample, ["t-0 at offset 77 on broker 3"]);
+    assert_eq!(health.reasons[1].sample, ["t-0 at offset 77 on broker 3"]);
     assert_eq!(
-        health.reasons[1].sample,
+        health.reasons[0].sample,
         ["t-0 offsets 0 to 8, on broker 3: /a"]
     );
     assert_eq!(health.notes[0].sample, ["t-0 on broker 3: /b"]);
@@ -413,43 +412,22 @@ fn a_hanging_transaction_is_a_reason_with_the_command_that_ends_it() {
 }
 
 #[test]
-fn stuck_groups_are_a_note_with_their_reason() {
-    let group = |name: &str, stuck: Option<&str>| {
-        let group = serde_json::json!({
-            "name": name, "state": "Stable", "protocol_type": "consumer", "members": 1, "generation": 1, "rebalances": 1,
-            "lag": 7, "lag_ms": 9, "unknown_partitions": 0, "last_commit_ms": 5, "stuck": stuck
-        });
-        (
-            name.to_owned(),
-            serde_json::from_value(group).expect("a group"),
-        )
-    };
-    let survey = |groups: Vec<_>| Merged {
-        items: groups.into_iter().collect(),
-        ..Merged::default()
-    };
-    assert_eq!(
-        unfiltered([stuck_groups::finding(survey(vec![group("a", None)]))])
-            .notes
-            .pop(),
-        None
-    );
-    let note = unfiltered([stuck_groups::finding(survey(vec![
-        group("a", Some("why")),
-        group("b", None),
-    ]))])
-    .notes
-    .pop();
-    let stuck = stuck_groups::finding(survey(vec![group("a", Some("why"))]));
-    let hidden = report([stuck], |it| *it != Subject::Group("a".to_owned()));
+fn a_coordinators_note_names_its_group_only_to_those_who_may_describe_it() {
+    let notes = ["STUCK_GROUPS", "STUCK_GROUPS", "OF_A_LATER_RELEASE"].map(|code| GroupNote {
+        code: code.to_owned(),
+        group: "a".to_owned(),
+        topic: None,
+        detail: "why".to_owned(),
+    });
+    let health = unfiltered(groups::findings(notes.iter()));
+    assert!(health.healthy && health.notes.len() == 1, "{health:?}");
+    assert_eq!(health.notes[0].sample, ["a (why)"]);
+    let hidden = report(groups::findings(notes.iter()), |it| {
+        *it != Subject::Group("a".to_owned())
+    });
     assert_eq!(
         (hidden.notes[0].count, hidden.notes[0].sample.len()),
         (1, 0)
-    );
-    let note = note.expect("a note");
-    assert_eq!(
-        (note.count, &note.sample[..]),
-        (1, &["a (why)".to_owned()][..])
     );
 }
 
@@ -516,7 +494,7 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
             false,
             true,
             1,
-            &["NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE"],
+            &["CONTROLLERS_UNREACHABLE", "NO_ACTIVE_CONTROLLER"],
             &["an election is under way", "wait: "],
         ),
         (
@@ -530,7 +508,7 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
             false,
             true,
             2,
-            &["NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE"],
+            &["CONTROLLERS_UNREACHABLE", "NO_ACTIVE_CONTROLLER"],
             &[
                 "2 of 3 controllers do not respond",
                 "until a majority is up",
@@ -540,7 +518,7 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
             false,
             false,
             1,
-            &["NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE"],
+            &["CONTROLLERS_UNREACHABLE", "NO_ACTIVE_CONTROLLER"],
             &[
                 "all 3 controllers are up",
                 "not by a majority",
@@ -550,7 +528,7 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
         ),
     ];
     for (is_active, bootstrapped, silent, codes, parts) in rows {
-        let silent: Vec<String> = (0..silent).map(|id| format!("controller-{id}")).collect();
+        let silent = (0..silent as u64).map(Item::controller).collect();
         let reasons = unfiltered(quorum::findings(is_active, bootstrapped, 3, silent)).reasons;
         let found: Vec<_> = reasons.iter().map(|reason| &reason.code).collect();
         assert_eq!(found, codes, "{reasons:?}");

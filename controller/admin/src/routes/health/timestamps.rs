@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::health::HealthCode;
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
 use super::Context;
 use super::finding::{Finding, Item};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.admin.broker_client.wrong_unit_timestamps(cx.image);
     vec![finding(cx.image, found)]
 }
@@ -21,17 +22,10 @@ pub(super) fn finding(
         .into_iter()
         .filter_map(|(id, _, time)| Some((image.topic_by_id(id)?.name.clone(), time.wrong_unit()?)))
         .collect();
-    Finding::note(
-        "TIMESTAMPS_IN_WRONG_UNIT",
+    Finding::new(
+        HealthCode::TimestampsInWrongUnit,
         topics
             .iter()
             .map(|(topic, unit)| Item::topic(topic).detail(format!("({unit})"))),
-        format!(
-            "producers of {} topic(s) send timestamps that are decades off, as if they counted in \
-             another unit: retention.ms deletes such records at once, or never. Have them send \
-             milliseconds since 1970 or no timestamp, or set message.timestamp.type=LogAppendTime \
-             on the topic",
-            topics.len()
-        ),
     )
 }

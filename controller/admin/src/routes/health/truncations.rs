@@ -1,5 +1,6 @@
 //! Reports committed records that replicas have truncated without an unclean election.
 
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::internal::CommittedTruncation;
 use kuorum_protocol::BrokerId;
 use kuorum_rules::events::EventKind;
@@ -7,9 +8,12 @@ use kuorum_rules::events::EventKind;
 use super::Context;
 use super::finding::{Finding, Item};
 
-pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let found = cx.admin.broker_client.committed_truncations(cx.image).await;
-    let (replaced, lost): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| it.1.by_mirror);
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let found = cx
+        .brokers
+        .each(|report| &report.truncations)
+        .map(|(broker, cut)| (broker, *cut));
+    let (replaced, lost): (Vec<_>, Vec<_>) = found.partition(|it| it.1.by_mirror);
     let item = |(broker, cut): (BrokerId, CommittedTruncation)| {
         let topic = cx.image.topic_by_id(cut.topic_id)?;
         let (first, last) = (cut.first_offset, cut.end_offset.0 - 1);
@@ -26,19 +30,13 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
         Some(Item::partition(&topic.name, cut.partition).detail(detail))
     };
     vec![
-        Finding::problem(
-            "COMMITTED_RECORDS_TRUNCATED",
+        Finding::new(
+            HealthCode::CommittedRecordsTruncated,
             lost.into_iter().filter_map(item),
-            "a replica has truncated records that were or may have been committed, without an unclean \
-         election: its leader lacked them, as after a restore from a disk snapshot",
-            "find the records with `kuorum salvage list`, replay those that the topic lacks, and delete \
-         the items. Records that were not salvaged are reported until their broker restarts",
         ),
-        Finding::problem(
-            "MIRROR_RECORDS_SALVAGED",
+        Finding::new(
+            HealthCode::MirrorRecordsSalvaged,
             replaced.into_iter().filter_map(item),
-            "a recopy or fail-back has moved these records to salvage, which may be their only copy",
-            "export or replay those that you need with `kuorum salvage`, then delete the items",
         ),
     ]
 }

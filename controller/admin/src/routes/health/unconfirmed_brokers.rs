@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use kuorum_metadata::health::HealthCode;
 use kuorum_transport::Instant;
 
 use super::Context;
@@ -22,12 +23,10 @@ pub(super) async fn wait_for_contact(admin: &Admin) {
     }
 }
 
-pub(super) fn finding(cx: &Context<'_>) -> Finding {
-    let brokers = cx.admin.active.unconfirmed(cx.image);
-    Finding::problem(
-        "UNCONFIRMED_BROKERS",
-        brokers.into_iter().map(Item::broker),
-        "a broker has not contacted the newly active controller, so its partitions may be offline",
-        "start the broker, or wait until it has started; it is fenced if it stays silent",
-    )
+pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let brokers = cx.admin.active.unconfirmed(cx.image).into_iter();
+    vec![Finding::new(
+        HealthCode::UnconfirmedBrokers,
+        brokers.map(Item::broker),
+    )]
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kuorum_controller_core::quorum::{ControllerId, ControllerInfo, Probe, Status};
+use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::KUORUM_VERSION;
 use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_rules::features;
@@ -12,7 +13,6 @@ use kuorum_rules::features;
 use super::finding::{Finding, Item};
 use crate::Admin;
 
-pub(super) const NOT_A_VOTER: &str = "NOT_A_VOTER";
 /// Timeout for probing another controller.
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// How many times to check a lagging voter again before reporting it. A healthy follower can lag
@@ -65,8 +65,8 @@ impl Checked {
         host.trim_matches(['[', ']'])
     }
 
-    pub(super) fn name(&self) -> String {
-        format!("controller-{} at {}", self.id, self.address)
+    pub(super) fn item(&self) -> Item {
+        Item::controller(self.id).detail(format!("at {}", self.address))
     }
 }
 
@@ -142,11 +142,11 @@ pub(super) fn problems(admin: &Admin, voters: &[Checked]) -> Vec<Finding> {
     let (mut replaced, mut behind, mut outdated, mut bootstrapped) =
         (vec![], vec![], vec![], vec![]);
     for voter in voters {
-        let name = voter.name();
+        let item = voter.item();
         match &voter.probe {
-            Probe::Other(other) => replaced.push(Item::cluster(format!(
-                "{name}: {other} runs at that address"
-            ))),
+            Probe::Other(other) => {
+                replaced.push(item.detail(format!("({other} runs at that address)")))
+            }
             // A voter is outdated if it does not support one of the cluster's feature levels. Skip
             // this check while `kuorum.version` is 0: older releases report no features at all, but
             // can run at that level.
@@ -154,80 +154,38 @@ pub(super) fn problems(admin: &Admin, voters: &[Checked]) -> Vec<Finding> {
                 if image.feature(KUORUM_VERSION) > 0
                     && features::first_unsupported(&image, &found.features).is_some() =>
             {
-                outdated.push(Item::cluster(name));
+                outdated.push(item);
             }
-            Probe::Voter(_) if voter.is_behind => behind.push(Item::cluster(name)),
-            Probe::Voter(found) if excludes_this(found) => bootstrapped.push(Item::cluster(name)),
+            Probe::Voter(_) if voter.is_behind => behind.push(item),
+            Probe::Voter(found) if excludes_this(found) => bootstrapped.push(item),
             Probe::Voter(_) | Probe::Unreachable => {}
         }
     }
     vec![
-        Finding::problem(
-            "VOTERS_REPLACED",
-            replaced,
-            "another controller runs at a voter's address, and cannot vote in its place",
-            "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum \
-             remove ID` if its id is not used any more. Otherwise start it on its original \
-             metadata.log.dir. Until then do not restart the other controllers: the quorum could \
-             lose its majority",
-        ),
-        Finding::problem(
-            "VOTERS_MOVED",
+        Finding::new(HealthCode::VotersReplaced, replaced),
+        Finding::new(
+            HealthCode::VotersMoved,
             voters.iter().filter_map(|it| {
                 let address = it.moved_to.as_ref()?;
-                Some(Item::cluster(it.name()).detail(format!("answers at {address}")))
+                Some(it.item().detail(format!("answers at {address}")))
             }),
-            "a voter answers at a configured address, but not at the one that the quorum records",
-            "record the new one: `kuorum quorum set-address ID HOST:PORT`",
         ),
-        Finding::problem(
-            "VOTERS_BEHIND",
-            behind,
-            "a voter responds, but has not applied what the quorum has committed",
-            "wait if it has just started; otherwise check its log, disk and network. Do not \
-             restart the other controllers meanwhile",
-        ),
-        Finding::problem(
-            "VOTERS_OUTDATED",
-            outdated,
-            "a voter runs a version that does not support the cluster's feature levels",
-            "upgrade it: a cluster cannot be rolled back once its levels are raised",
-        ),
-        Finding::problem(
-            NOT_A_VOTER,
-            bootstrapped,
-            "these controllers form a quorum without this controller",
-            "this controller is new, was formatted again or was removed. Admit it with `kuorum \
-             quorum add` or `kuorum quorum replace`, or stop it. Ask one of these for the cluster's \
-             health",
-        ),
+        Finding::new(HealthCode::VotersBehind, behind),
+        Finding::new(HealthCode::VotersOutdated, outdated),
+        Finding::new(HealthCode::NotAVoter, bootstrapped),
     ]
 }
 
 /// Returns a health note if a controller is being added, or if the number of voters is even. An
 /// even number gains nothing: four voters, for example, tolerate only as many failures as three.
 pub(super) fn note(status: &Status) -> Option<Finding> {
-    let (code, members, meaning) = match status.voters.len() {
-        _ if !status.learners.is_empty() => (
-            "VOTER_JOINING",
-            &status.learners,
-            "a new controller is catching up, and becomes a voter when it has".to_owned(),
-        ),
-        count if count > 0 && count.is_multiple_of(2) => (
-            "EVEN_VOTERS",
-            &status.voters,
-            format!(
-                "{count} voters survive no more failures than {}: add one with `kuorum quorum add`",
-                count - 1
-            ),
-        ),
+    let (code, members) = match status.voters.len() {
+        _ if !status.learners.is_empty() => (HealthCode::VoterJoining, &status.learners),
+        count if count.is_multiple_of(2) => (HealthCode::EvenVoters, &status.voters),
         _ => return None,
     };
-    Some(Finding::note(
+    Some(Finding::new(
         code,
-        members
-            .keys()
-            .map(|id| Item::cluster(format!("controller-{id}"))),
-        meaning,
+        members.keys().copied().map(Item::controller),
     ))
 }

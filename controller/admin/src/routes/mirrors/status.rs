@@ -66,11 +66,20 @@ pub(crate) struct Problem {
 }
 
 pub(crate) async fn of_all(admin: &Admin, image: &MetadataImage) -> Vec<Status> {
-    let reports = admin.broker_client.mirror_reports(image).await;
+    from_reports(
+        admin,
+        image,
+        &admin.broker_client.mirror_reports(image).await,
+    )
+}
+
+pub(crate) fn from_reports(
+    admin: &Admin,
+    image: &MetadataImage,
+    reports: &MirrorReports,
+) -> Vec<Status> {
     let links = image.mirrors();
-    links
-        .map(|it| observe(admin, image, it, &reports))
-        .collect()
+    links.map(|it| observe(admin, image, it, reports)).collect()
 }
 
 pub(super) async fn of(

@@ -289,21 +289,23 @@ impl<'a> Switch<'a> {
 
     /// Returns the replicas of `topics` that lack records. Equal end offsets do not reveal those.
     async fn damage(&self, image: &MetadataImage, topics: &[String]) -> Vec<Problem> {
-        let (reports, silent) = self.admin.broker_client.damage(image).await;
-        let problems = reports.into_iter().filter_map(|(broker, report)| {
-            let topic = &image.topic_by_id(report.topic_id)?.name;
-            let (code, what) = if report.set_aside.iter().any(|it| it.lost.is_some()) {
-                ("LOST_RECORDS", "has lost records that it had copied")
-            } else {
-                report
-                    .damaged_at
-                    .map(|_| ("DAMAGED_LOGS", "awaits a repair"))?
-            };
-            let message = format!("the replica on broker {broker} {what}; see `kuorum status`");
-            let problem = Problem::new(code, message).at(topic, Some(report.partition));
-            topics.contains(topic).then_some(problem)
-        });
-        let unknown = status::unanswered(image, topics, &silent);
+        let reports = self.admin.broker_client.health(image).await;
+        let problems = reports
+            .each(|report| &report.damage)
+            .filter_map(|(broker, report)| {
+                let topic = &image.topic_by_id(report.topic_id)?.name;
+                let (code, what) = if report.set_aside.iter().any(|it| it.lost.is_some()) {
+                    ("LOST_RECORDS", "has lost records that it had copied")
+                } else {
+                    report
+                        .damaged_at
+                        .map(|_| ("DAMAGED_LOGS", "awaits a repair"))?
+                };
+                let message = format!("the replica on broker {broker} {what}; see `kuorum status`");
+                let problem = Problem::new(code, message).at(topic, Some(report.partition));
+                topics.contains(topic).then_some(problem)
+            });
+        let unknown = status::unanswered(image, topics, &reports.silent);
         problems.chain(unknown).collect()
     }
 

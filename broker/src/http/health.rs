@@ -1,0 +1,162 @@
+//! The broker's part of the health report. The routes for single parts serve older controllers.
+//!
+//! Invariant: a part that fails or is slow is named as unfinished, and does not delay the others.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use kuorum_metadata::rpc::health::{BrokerHealth, PATH_HEALTH};
+use kuorum_metadata::rpc::internal::{
+    ListenerReport, PATH_COMMITTED_TRUNCATIONS, PATH_LISTENERS, PATH_SECURITY, PATH_STRAYS,
+    StrayLog,
+};
+use kuorum_metadata::rpc::security::{FailedConnection, SecurityReport};
+use tokio::time::timeout;
+
+use super::common::{HttpServices, WeakServices, shutting_down};
+use super::{archive_check, mirrors, repair};
+use crate::api::services::BrokerServices;
+
+/// Shorter than the controllers' timeout for the whole report.
+const PART_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) fn routes() -> Router<Weak<HttpServices>> {
+    Router::new()
+        .route(PATH_HEALTH, get(health))
+        .route(PATH_LISTENERS, get(listeners))
+        .route(PATH_SECURITY, get(security))
+        .route(PATH_STRAYS, get(strays))
+        .route(PATH_COMMITTED_TRUNCATIONS, get(committed_truncations))
+}
+
+async fn health(services: WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let (security, strays, survey) = tokio::join!(
+        timeout(PART_TIMEOUT, probed_security_report(&services)),
+        timeout(PART_TIMEOUT, list_strays(&services)),
+        services.group_watch.survey(),
+    );
+    let (security, strays) = (security.ok(), strays.ok().flatten());
+    let parts = [
+        ("security", security.is_none()),
+        ("stray logs", strays.is_none()),
+    ];
+    let unfinished = parts.into_iter().filter(|(_, is_missing)| *is_missing);
+    let image = services.metadata.image();
+    Json(BrokerHealth {
+        listeners: listener_reports(&services),
+        security,
+        strays: strays.unwrap_or_default(),
+        truncations: services.salvage.committed_truncations(),
+        damage: repair::reports(&services),
+        rebuilt_files: services.replicas.log_dirs().rebuilt_files(),
+        archive: archive_check::current_report(&services),
+        mirrors: mirrors::reports(&services),
+        share_problems: survey.as_ref().map(|survey| survey.share_problems()),
+        group_notes: survey.as_ref().map(|survey| survey.notes(&image)),
+        unfinished: unfinished.map(|(name, _)| name.to_owned()).collect(),
+    })
+    .into_response()
+}
+
+async fn listeners(services: WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(listener_reports(&services)).into_response(),
+        None => shutting_down(),
+    }
+}
+
+fn listener_reports(services: &BrokerServices) -> Vec<ListenerReport> {
+    let mut reports = services.metrics.listeners.report();
+    for report in &mut reports {
+        if let Some((logins, refused)) = services.metrics.logins.since_start(&report.name) {
+            (report.logins, report.refused_logins) = (Some(logins), refused);
+        }
+    }
+    reports
+}
+
+async fn security(services: WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(probed_security_report(&services).await).into_response(),
+        None => shutting_down(),
+    }
+}
+
+/// Adds what only other nodes can tell to [`security_report`].
+async fn probed_security_report(services: &HttpServices) -> SecurityReport {
+    let mut report = security_report(services);
+    if let Some(nodes) = &services.plaintext_nodes
+        && let Some(node) = nodes.find().await
+    {
+        let listener = format!("HTTP, until {node} is upgraded and has a certificate,");
+        report.open_listeners.push(listener);
+    }
+    report
+}
+
+/// Reports how this broker's listeners are secured, and the state of its certificates.
+pub(super) fn security_report(services: &BrokerServices) -> SecurityReport {
+    let config = &services.config;
+    let listeners = config.listeners.iter().chain([&config.http]);
+    let state = &services.metrics.listeners;
+    let failures = state.probes.failures().into_iter();
+    let failures = failures.map(|it| FailedConnection {
+        node: it.node,
+        error: it.error,
+        is_rejected: it.is_rejected,
+    });
+    SecurityReport {
+        failed_connections: failures.collect(),
+        missing_issuer_keys: services.authenticator.keys.missing(),
+        ..SecurityReport::new(listeners, &config.security, state.certificates())
+    }
+    .with_brokers(services.metadata.image().brokers().count())
+}
+
+async fn strays(services: WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let Some(strays) = list_strays(&services).await else {
+        let refusal = "the log directories cannot be listed\n";
+        return (StatusCode::INTERNAL_SERVER_ERROR, refusal).into_response();
+    };
+    Json(strays).into_response()
+}
+
+/// Lists the logs with records that the broker no longer uses. The directories are read on each
+/// request, so a log that an operator has removed is no longer reported.
+async fn list_strays(services: &Arc<HttpServices>) -> Option<Vec<StrayLog>> {
+    let permit = Arc::clone(&services.stray_listing)
+        .acquire_owned()
+        .await
+        .ok()?;
+    let services = Arc::clone(services);
+    let listed = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        services.replicas.log_dirs().strays()
+    });
+    let strays = listed.await.ok()?.ok()?.into_iter();
+    Some(
+        strays
+            .map(|stray| StrayLog {
+                path: stray.path,
+                topic_id: stray.topic_id,
+            })
+            .collect(),
+    )
+}
+
+async fn committed_truncations(services: WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.salvage.committed_truncations()).into_response(),
+        None => shutting_down(),
+    }
+}

@@ -1,0 +1,122 @@
+//! The codes of the health report. Each is declared once, with its severity, meaning and remedy.
+//! `docs/health.md` and the gauge `kuorum_health_findings` are generated from them.
+
+mod table;
+
+pub use table::HealthCode;
+
+/// The advice shown to an operator when a broker's logs belong to another quorum.
+pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, stop the \
+    controllers and start them on their original metadata.log.dir, or recover the cluster and then \
+    restart the broker (docs/recovery.md). To start over without it, stop \
+    the broker, move the contents of its log.dirs elsewhere and format them again";
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Severity {
+    /// A problem that stops clients, or has lost or exposed records.
+    Critical,
+    /// Any other problem.
+    Warning,
+    /// A note that raises an alert, and leaves the cluster healthy.
+    Notice,
+    /// A note about a deliberate setting or a passing state.
+    Info,
+}
+
+/// Whose change cures a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Cluster,
+    Application,
+}
+
+/// One row of the table.
+#[derive(Debug)]
+pub struct Definition {
+    pub name: &'static str,
+    pub severity: Severity,
+    pub fault: Fault,
+    pub meaning: &'static str,
+    pub remedy: &'static str,
+    /// Markdown for the reference page.
+    pub details: &'static str,
+    /// The alert that watches the same condition through other metrics. The general alert for the
+    /// code is silent while that one is pending or firing.
+    pub alert: Option<&'static str>,
+    /// The codes that this one is listed beneath, if they name the same nodes.
+    pub causes: &'static [HealthCode],
+}
+
+impl Definition {
+    const fn new(
+        name: &'static str,
+        severity: Severity,
+        fault: Fault,
+        meaning: &'static str,
+        remedy: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            severity,
+            fault,
+            meaning,
+            remedy,
+            details: "",
+            alert: None,
+            causes: &[],
+        }
+    }
+}
+
+impl HealthCode {
+    pub fn definition(self) -> &'static Definition {
+        &table::DEFINITIONS[self as usize]
+    }
+
+    pub fn name(self) -> &'static str {
+        self.definition().name
+    }
+
+    /// Returns `None` for a code of a later release.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
+    }
+
+    /// Returns the path of the code's section in the manual.
+    pub fn runbook(self) -> String {
+        format!("docs/health.md#{}", self.name().to_ascii_lowercase())
+    }
+}
+
+impl Severity {
+    /// Whether a finding of this severity makes the cluster unhealthy.
+    pub fn is_problem(self) -> bool {
+        matches!(self, Self::Critical | Self::Warning)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Notice => "notice",
+            Self::Info => "info",
+        }
+    }
+}
+
+impl Fault {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Application => "application",
+        }
+    }
+}
+
+/// Puts the first letter in upper case.
+pub fn capitalized(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|letter| letter.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
+}

@@ -1,0 +1,786 @@
+//! The rows of the table of health codes, in the order in which a report lists them.
+//!
+//! Invariant: a code comes after those that can cause it.
+
+#[allow(clippy::enum_glob_use)]
+use self::HealthCode::*;
+use super::FOREIGN_QUORUM_ADVICE;
+use super::{Definition, Fault, Severity};
+
+/// Declares [`HealthCode`]. A row without a meaning or a remedy does not compile.
+macro_rules! codes {
+    ($($variant:ident = $name:literal, $severity:ident, $fault:ident {
+        meaning: $meaning:expr, remedy: $remedy:expr, $($field:ident: $value:expr,)*
+    })+) => {
+        /// What a finding of the health report is about.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum HealthCode {
+            $(#[doc = concat!("`", $name, "`")] $variant,)+
+        }
+
+        impl HealthCode {
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+        }
+
+        pub(super) static DEFINITIONS: &[Definition] = &[$(Definition {
+            $($field: $value,)*
+            ..Definition::new($name, Severity::$severity, Fault::$fault, $meaning, $remedy)
+        }),+];
+    };
+}
+
+/// What takes a broker's replicas out of the ISR.
+const REPLICA_FAULTS: &[HealthCode] = &[
+    OfflineLogDirectories,
+    DiskFull,
+    FencedBrokers,
+    UnconfirmedBrokers,
+    OutOfFileDescriptors,
+    BrokerUnreachable,
+    BrokerLinkDown,
+    SlowDisk,
+    DamagedLogs,
+    ReplicationStalled,
+];
+
+codes! {
+    TwoQuorums = "TWO_QUORUMS", Critical, Cluster {
+        meaning: "these addresses belong to different quorums, so clients may write to either cluster",
+        remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. Stop the \
+            controllers from before a recovery. Otherwise correct --admin",
+        details: "Only `kuorum status` can see this, by asking each address. See [a lost first \
+            node](quorum.md#the-first-node-has-lost-its-disk).",
+        alert: Some("KuorumNoActiveController"),
+    }
+    NotAVoter = "NOT_A_VOTER", Critical, Cluster {
+        meaning: "these controllers form a quorum without this controller",
+        remedy: "this controller is new, was formatted again or was removed. Admit it with `kuorum quorum add` or \
+            `kuorum quorum replace`, or stop it. Ask one of these for the cluster's health",
+        details: "Do not restart the other controllers until then. See [the quorum](quorum.md).",
+    }
+    RecoveryPending = "RECOVERY_PENDING", Critical, Cluster {
+        meaning: "the quorum was recovered, and the brokers serve nothing until that is confirmed",
+        remedy: "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
+        details: "See [recovery](recovery.md#two-of-three-controllers-are-gone).",
+    }
+    BrokersOfAnotherQuorum = "BROKERS_OF_ANOTHER_QUORUM", Critical, Cluster {
+        meaning: "a broker refuses to join, because another controller quorum created its logs: the controllers \
+            were probably formatted again",
+        remedy: FOREIGN_QUORUM_ADVICE,
+        details: "See [the steps](operations.md#the-controllers-were-formatted-again).",
+    }
+    LostRecords = "LOST_RECORDS", Critical, Cluster {
+        meaning: "these offsets were damaged or missing on every replica, and consumers skip them",
+        remedy: "write the records again if you have them, then remove the file to clear this",
+        details: "Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the damage may \
+            have them. See [repairs](repair.md).",
+    }
+    CommittedRecordsTruncated = "COMMITTED_RECORDS_TRUNCATED", Critical, Cluster {
+        meaning: "a replica has truncated records that were or may have been committed, without an unclean \
+            election: its leader lacked them, as after a restore from a disk snapshot",
+        remedy: "find the records with `kuorum salvage list`, replay those that the topic lacks, and delete the \
+            items. Records that were not salvaged are reported until their broker restarts",
+        details: "This follows when a [restored broker led alone](controller.md#restarted-replicas), or [a newer \
+            snapshot started last](recovery.md#restoring-machines-from-snapshots). See [replaying salvaged \
+            records](how-to-a-power-cut.md).",
+    }
+    OfflineLogDirectories = "OFFLINE_LOG_DIRECTORIES", Critical, Cluster {
+        meaning: "a log directory has failed or did not come back with its broker: its replicas are out of sync \
+            and cannot lead",
+        remedy: "the broker's log says what went wrong. A disk that hung is used again once it responds; \
+            otherwise repair or replace it and start the broker again",
+        details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove it from `log.dirs` to \
+            rebuild its replicas on the others. A disk counts as hung after 5 s.",
+        alert: Some("KuorumOfflineLogDirectory"),
+    }
+    DiskFull = "DISK_FULL", Critical, Cluster {
+        meaning: "a disk has no more than its reserve left: its replicas take no records, and producers are \
+            refused where too few others remain",
+        remedy: "delete topics or records, lower retention, or enlarge the disk; writes resume without a restart. \
+            A segment is freed only once none of its records is kept. Do not remove segment files by hand",
+        details: "See [a full disk](operations.md#a-disk-is-full).",
+        alert: Some("KuorumDiskFull"),
+    }
+    FencedBrokers = "FENCED_BROKERS", Warning, Cluster {
+        meaning: "a broker is stopped, cut off, or not caught up yet",
+        remedy: "start it again, or restore its network; its log says why it is not admitted. If it is gone for \
+            good, `kuorum brokers decommission` moves its replicas away and unregisters it",
+        details: "Use `systemctl start kuorum-broker` and `journalctl -u kuorum-broker`. See \
+            [decommissioning](balancer.md#decommissioning-a-broker).",
+        alert: Some("KuorumFencedBrokers"),
+        causes: &[BrokersOfAnotherQuorum],
+    }
+    UnconfirmedBrokers = "UNCONFIRMED_BROKERS", Warning, Cluster {
+        meaning: "a broker has not contacted the newly active controller, so its partitions may be offline",
+        remedy: "start the broker, or wait until it has started; it is fenced if it stays silent",
+        alert: Some("KuorumNodeDown"),
+    }
+    NoActiveBroker = "NO_ACTIVE_BROKER", Critical, Cluster {
+        meaning: "no broker is registered and unfenced",
+        remedy: "start a broker; if one runs, its log says why it is not admitted",
+        causes: &[BrokersOfAnotherQuorum, FencedBrokers],
+    }
+    VotersReplaced = "VOTERS_REPLACED", Warning, Cluster {
+        meaning: "another controller runs at a voter's address, and cannot vote in its place",
+        remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum remove ID` \
+            if its id is not used any more. Otherwise start it on its original metadata.log.dir. Until then \
+            do not restart the other controllers: the quorum could lose its majority",
+        details: "See [the quorum](quorum.md#a-controller-has-lost-its-disk).",
+    }
+    ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Warning, Cluster {
+        meaning: "a controller is stopped, paused or cut off, or has lost its directory and was reformatted",
+        remedy: "start it again, or restore its network; the quorum works as long as a majority responds. If its \
+            directory is lost, format and start it, and run `kuorum quorum replace ID`; if it is gone for \
+            good, `kuorum quorum remove ID`",
+        details: "Use `systemctl start kuorum-controller`. See [a lost \
+            disk](quorum.md#a-controller-has-lost-its-disk).",
+        alert: Some("KuorumNodeDown"),
+        causes: &[FencedBrokers, UnconfirmedBrokers, VotersReplaced],
+    }
+    NoActiveController = "NO_ACTIVE_CONTROLLER", Critical, Cluster {
+        meaning: "no controller is active",
+        remedy: "start controllers until a majority is up; no leader is elected, broker fenced or topic created \
+            until then. If their disks are lost, see docs/recovery.md",
+        details: "See [what works meanwhile](operations.md#without-a-controller-quorum).",
+        alert: Some("KuorumNoActiveController"),
+        causes: &[ControllersUnreachable],
+    }
+    ControllerFilesDamaged = "CONTROLLER_FILES_DAMAGED", Warning, Cluster {
+        meaning: "files in a controller's metadata.log.dir are damaged, missing or older copies, so it may not \
+            start again",
+        remedy: "check its disk. It writes most files again by itself; if this lasts, follow \"A controller's \
+            files are damaged\" in docs/operations.md",
+        details: "See [the steps](operations.md#a-controllers-files-are-damaged).",
+    }
+    VotersMoved = "VOTERS_MOVED", Warning, Cluster {
+        meaning: "a voter answers at a configured address, but not at the one that the quorum records",
+        remedy: "record the new one: `kuorum quorum set-address ID HOST:PORT`",
+        details: "See [changing addresses](quorum.md#changing-addresses).",
+    }
+    VotersOutdated = "VOTERS_OUTDATED", Warning, Cluster {
+        meaning: "a voter runs a version that does not support the cluster's feature levels",
+        remedy: "upgrade it: a cluster cannot be rolled back once its levels are raised",
+        details: "See [upgrading](upgrading.md).",
+    }
+    VotersBehind = "VOTERS_BEHIND", Warning, Cluster {
+        meaning: "a voter responds, but has not applied what the quorum has committed",
+        remedy: "wait if it has just started; otherwise check its log, disk and network. Do not restart the other \
+            controllers meanwhile",
+        causes: &[DiskFull, ControllerFilesDamaged, VotersMoved],
+    }
+    NewConnectionsFail = "NEW_CONNECTIONS_FAIL", Critical, Cluster {
+        meaning: "these nodes work together only through connections that are already open, so the next restart or \
+            failover can stop the cluster",
+        remedy: "restart nothing yet. Correct the certificate, trust store or firewall that the error points to; \
+            stores are reloaded within ten seconds",
+        alert: Some("KuorumSecurityProblem"),
+    }
+    TrustStoreUnusable = "TRUST_STORE_UNUSABLE", Critical, Cluster {
+        meaning: "a listener's trust store has no usable issuer for its clients' certificates, so they cannot log \
+            in",
+        remedy: "restart no other broker. Reissue the authority's certificate with CA:TRUE and keyCertSign, \
+            keeping its name and key, and put it into the trust store, which is reloaded within ten seconds",
+        details: "A store that holds only the clients' own certificates is reported until one of them has logged \
+            in.",
+    }
+    IssuerKeysMissing = "ISSUER_KEYS_MISSING", Critical, Cluster {
+        meaning: "these nodes have no keys of the token issuer, so OAUTHBEARER logins fail",
+        remedy: "check sasl.oauthbearer.jwks.endpoint.url and the issuer; the node keeps trying. For a private \
+            authority, add ssl.truststore.location to the listener's OAUTHBEARER JAAS line",
+        details: "See [logins](security.md#logins).",
+        alert: Some("KuorumSecurityProblem"),
+    }
+    LoginsFailing = "LOGINS_FAILING", Critical, Cluster {
+        meaning: "a listener has refused every login since its broker started",
+        remedy: "restart no other broker. This one's log and `kuorum doctor` give the reason: correct its \
+            certificate, trust store or SASL settings, or the clients' logins",
+        details: "It takes five refusals, the last within five minutes, and ends with the first login.",
+        causes: &[TrustStoreUnusable, IssuerKeysMissing],
+    }
+    NodePortsOpen = "NODE_PORTS_OPEN", Critical, Cluster {
+        meaning: "ACLs are enforced, but whoever reaches these ports can read or change records without a login",
+        remedy: "give the nodes certificates with `kuorum security init`, and map CONTROLLER and the inter-broker \
+            listener to SSL without plaintext.allowed, which also closes http.listener (docs/security.md). \
+            With a single broker, you can bind them to loopback instead",
+        details: "See [the ports](security.md#ports) and [the steps](security.md#securing-a-running-cluster).",
+        alert: Some("KuorumSecurityProblem"),
+    }
+    OutOfFileDescriptors = "OUT_OF_FILE_DESCRIPTORS", Warning, Cluster {
+        meaning: "a broker cannot open files or accept connections, so it leads only as a last resort",
+        remedy: "raise its limit on open files or the machine's (fs.file-max), or stop the process that uses them \
+            up; it leads again by itself",
+    }
+    BrokerUnreachable = "BROKER_UNREACHABLE", Warning, Cluster {
+        meaning: "a running broker is cut off from other brokers, so it leads only as a last resort",
+        remedy: "check that broker's firewall and network, and the advertised address and certificate of its \
+            INTERNAL listener; it leads again by itself",
+        details: "An address that leads to another broker counts as unreachable. See [impaired \
+            replicas](controller.md#impaired-replicas).",
+        alert: Some("KuorumBrokerLinksDown"),
+        causes: &[OutOfFileDescriptors],
+    }
+    BrokerLinkDown = "BROKER_LINK_DOWN", Warning, Cluster {
+        meaning: "a link between two running brokers is down, so replicas that need it fall out of sync",
+        remedy: "check the network from the first broker to the INTERNAL listener of the second; the log of the \
+            first has the error",
+        alert: Some("KuorumBrokerLinksDown"),
+    }
+    SlowDisk = "SLOW_DISK", Warning, Cluster {
+        meaning: "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for it",
+        remedy: "check the disk and what else uses it; until it is repaired, stop that broker or move its \
+            replicas away",
+        details: "For most of the last 30 s, its syncs took over 100 ms and five times as long as the others', or \
+            over 1 s if no other is writing. Draining does not help, because writes wait for a drained \
+            broker too.",
+        alert: Some("KuorumSlowDisk"),
+    }
+    DamagedLogs = "DAMAGED_LOGS", Warning, Cluster {
+        meaning: "part of a replica's log is damaged or missing, and is not served",
+        remedy: "the broker repairs it from the other replicas: make sure that they run and that it can reach \
+            their `http.listener`, and check its disk",
+        details: "See [repairs](repair.md).",
+    }
+    ConnectionLimitReached = "CONNECTION_LIMIT_REACHED", Warning, Cluster {
+        meaning: "a listener has reached its connection limit, so new clients hang",
+        remedy: "close idle clients, which `kuorum clients` lists, or raise the limit that the report names and \
+            restart the broker",
+        details: "The limit is `max.connections`, or the listener's share of half the open-file limit if that is \
+            less.",
+        alert: Some("KuorumConnectionLimitNear"),
+    }
+    ReplicationStalled = "REPLICATION_STALLED", Notice, Cluster {
+        meaning: "in the last hour, a leader handed over because none of its running followers could copy its \
+            records",
+        remedy: "check its network for a wrong MTU or packet loss, then run `kuorum elect-leaders --type \
+            preferred`",
+        details: "It is listed as a problem while the broker is out of sync. See [a leader that cannot \
+            commit](controller.md#a-leader-that-cannot-commit).",
+    }
+    BrokersNotInspected = "BROKERS_NOT_INSPECTED", Warning, Cluster {
+        meaning: "these brokers have not answered this controller on their http.listener, so the report may miss \
+            their damaged logs, groups and transactions",
+        remedy: "if it lasts, check that they run, and open that port to the controllers and the other brokers; \
+            repairs need it too",
+        details: "With several machines, it must not listen on loopback: requests then reach another broker, which \
+            refuses them. It is only a note if nothing but a broker's groups is missing.",
+        causes: &[OfflineLogDirectories, UnconfirmedBrokers, NewConnectionsFail, OutOfFileDescriptors,
+            BrokerUnreachable, SlowDisk],
+    }
+    LeaderlessPartitions = "LEADERLESS_PARTITIONS", Critical, Cluster {
+        meaning: "no replica with all committed records is alive",
+        remedy: "start the brokers in their isr and elr",
+        details: "`kuorum status` names them. If none will return, [force an \
+            election](operations.md#forcing-an-unclean-election).",
+        alert: Some("KuorumOfflinePartitions"),
+        causes: REPLICA_FAULTS,
+    }
+    UnderMinIsrPartitions = "UNDER_MIN_ISR_PARTITIONS", Critical, Cluster {
+        meaning: "fewer replicas are in sync than min.insync.replicas: acks=all is refused and nothing new becomes \
+            readable",
+        remedy: "start the brokers that are down, and wait until they have caught up",
+        details: "Producers get `NOT_ENOUGH_REPLICAS`, and the refused records were not written.",
+        alert: Some("KuorumUnderMinIsr"),
+        causes: REPLICA_FAULTS,
+    }
+    UnderReplicatedPartitions = "UNDER_REPLICATED_PARTITIONS", Warning, Cluster {
+        meaning: "a replica is down or too far behind",
+        remedy: "start the brokers that are down, and stop no other until they have caught up",
+        details: "See [restarting a broker](operations.md#restarting-a-broker).",
+        alert: Some("KuorumUnderReplicated"),
+        causes: REPLICA_FAULTS,
+    }
+    StrayLogs = "STRAY_LOGS", Warning, Cluster {
+        meaning: "a broker keeps records that the cluster does not serve and that may exist nowhere else; its log \
+            says why",
+        remedy: "look at the records with `kuorum dump-log`, then delete the directories or move them out of \
+            log.dirs",
+        details: "See [stray logs](operations.md#stray-logs).",
+    }
+    TooFewBrokersForGroups = "TOO_FEW_BROKERS_FOR_GROUPS", Critical, Cluster {
+        meaning: "the internal topic of consumer groups needs more replicas than there are brokers",
+        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
+        details: "It is only a note, unless a client has needed the topic in the last five minutes.",
+    }
+    TooFewBrokersForTransactions = "TOO_FEW_BROKERS_FOR_TRANSACTIONS", Critical, Cluster {
+        meaning: "the internal topic of transactions needs more replicas than there are brokers",
+        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
+        details: "It is only a note, unless a client has needed the topic in the last five minutes. A \
+            `transaction.state.log.min.isr` above the replication factor means all replicas.",
+    }
+    TooFewBrokersForShareGroups = "TOO_FEW_BROKERS_FOR_SHARE_GROUPS", Critical, Cluster {
+        meaning: "the internal topic of share groups needs more replicas than there are brokers",
+        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
+        details: "It is only a note, unless a client has needed the topic in the last five minutes.",
+    }
+    HangingTransactions = "HANGING_TRANSACTIONS", Warning, Cluster {
+        meaning: "a transaction is open in a partition, and its coordinator does not end it: read_committed \
+            consumers are blocked",
+        remedy: "`kuorum transactions find-hanging` lists those that you may see, and how to abort them",
+        details: "See [waiting for a transaction](exactly-once.md#a-consumer-waits-for-a-transaction).",
+        alert: Some("KuorumHangingTransactions"),
+    }
+    ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", Warning, Cluster {
+        meaning: "the archive cannot be used, so uploads, local retention and compaction may be waiting",
+        remedy: "check the store, and the nodes' archive.* settings and permissions. The work resumes by itself",
+        details: "The cause can be a wrong key, a missing bucket, throttling or an outage. See [what waits \
+            meanwhile](archive.md#when-something-fails).",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveNotShared = "ARCHIVE_NOT_SHARED", Warning, Cluster {
+        meaning: "the nodes do not all use one store. Uploads and local retention wait while a broker differs from \
+            the active controller",
+        remedy: "give every node the same archive.url and archive.endpoint, or mount the same directory",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveReplaced = "ARCHIVE_REPLACED", Warning, Cluster {
+        meaning: "the store lacks what this cluster has archived, so uploads and local retention wait",
+        remedy: "set the former archive.url, mount its directory, or copy all objects to the new one. If they are \
+            lost, see docs/archive.md#starting-again",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchivePrefixInUse = "ARCHIVE_PREFIX_IN_USE", Warning, Cluster {
+        meaning: "a cluster that was started from a copy of this one's disks writes under the same prefix. Their \
+            restore points are mixed, and no object is deleted",
+        remedy: "stop the copy, then run `kuorum archive create-point`",
+        details: "Remove `archive.url` before you start such a copy.",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveAhead = "ARCHIVE_AHEAD", Warning, Cluster {
+        meaning: "the archive has restore points from after this cluster's state, as when its disks were put back \
+            from snapshots. No point is written or deleted, so that those stay the newest",
+        remedy: "restore from the newer points, or keep this state and give it a new prefix: see \
+            docs/archive.md#the-archive-is-ahead",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveDamaged = "ARCHIVE_DAMAGED", Warning, Cluster {
+        meaning: "objects that topics or restore points need are missing, damaged or inaccessible",
+        remedy: "remove any lifecycle rule that expires objects, bring these back from the bucket's versions or \
+            replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for new \
+            points",
+        details: "Missing objects are looked for every six hours. See [objects that are lost for \
+            good](archive.md#when-something-fails).",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveMissedDeletion = "ARCHIVE_MISSED_DELETION", Warning, Cluster {
+        meaning: "these topics were deleted without a complete restore point, so a restore lacks their newest \
+            records",
+        remedy: "if that was a mistake, see docs/operations.md#getting-deleted-records-back at once. This problem \
+            ends after ten minutes",
+        alert: Some("KuorumArchiveProblem"),
+    }
+    ArchiveUnchecked = "ARCHIVE_UNCHECKED", Warning, Cluster {
+        meaning: "the check that all nodes can use the archive has not finished, as for a few seconds after a \
+            failover",
+        remedy: "if it lasts, check the named nodes, and whether the store responds",
+        alert: Some("KuorumArchiveProblem"),
+        causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable, BrokersNotInspected],
+    }
+    ArchivePartitionsFailing = "ARCHIVE_PARTITIONS_FAILING", Warning, Cluster {
+        meaning: "these replicas cannot write to the archive or read from it",
+        remedy: "remove the cause that each one names. They retry, and keep what is not archived",
+        alert: Some("KuorumArchiveProblem"),
+        causes: &[DamagedLogs, ArchiveUnavailable, ArchiveNotShared, ArchiveReplaced, ArchiveDamaged],
+    }
+    ArchiveBehind = "ARCHIVE_BEHIND", Critical, Cluster {
+        meaning: "the newest restore point is more than three intervals old, and a disaster would lose everything \
+            since",
+        remedy: "remove the cause that is named. If that is a partition without a leader, bring one back, or \
+            exclude its topic with archive.enable=false",
+        details: "A point needs the store, and a leader for the internal topics and those that transactions use.",
+        alert: Some("KuorumArchiveBehind"),
+        causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, ArchiveUnavailable,
+            ArchiveNotShared, ArchiveReplaced, ArchiveAhead],
+    }
+    MirrorSourceUnreachable = "MIRROR_SOURCE_UNREACHABLE", Warning, Cluster {
+        meaning: "the sources of these mirrors are away, or refuse the login or a request",
+        remedy: "`kuorum mirrors status NAME` has the error. Copying goes on by itself once it is gone; new \
+            credentials are set with `kuorum mirrors update`",
+        details: "If the source is gone, [fail over](disaster-recovery.md#failing-over).",
+        alert: Some("KuorumMirrorSourceUnreachable"),
+    }
+    MirrorStopped = "MIRROR_STOPPED", Critical, Cluster {
+        meaning: "these partitions no longer copy their source, because they could not stay identical to it",
+        remedy: "`kuorum mirrors status NAME` says why. Resume or recopy them, or fail their topics over",
+        details: "No group's offsets are copied meanwhile. See [stopped partitions](mirrors.md#stopped-partitions) \
+            and [resuming](mirrors.md#resuming-and-recopying).",
+        alert: Some("KuorumMirrorStopped"),
+    }
+    MirrorSourceGrew = "MIRROR_SOURCE_GREW", Critical, Application {
+        meaning: "records were written to the source after these partitions were promoted, and are not here",
+        remedy: "stop the source's producers, list the records with `kuorum mirrors verify NAME`, and delete the \
+            mirror once they are dealt with",
+        details: "See [saving them](disaster-recovery.md#when-the-first-site-returns).",
+        alert: Some("KuorumMirrorSourceGrew"),
+    }
+    MirrorRecordsSalvaged = "MIRROR_RECORDS_SALVAGED", Warning, Cluster {
+        meaning: "a recopy or fail-back has moved these records to salvage, which may be their only copy",
+        remedy: "export or replay those that you need with `kuorum salvage`, then delete the items",
+    }
+    MirrorComparing = "MIRROR_COMPARING", Warning, Cluster {
+        meaning: "these partitions copy nothing until their logs have been compared with their source",
+        remedy: "wait with `kuorum mirrors status NAME --wait`. They need the source, a leader and enough \
+            replicas in sync",
+        causes: &[MirrorSourceUnreachable],
+    }
+    MirrorLagging = "MIRROR_LAGGING", Warning, Cluster {
+        meaning: "these partitions are over a minute behind their source, or have no leader that could tell",
+        remedy: "`kuorum mirrors status NAME` shows the lag. Check the source, the network and the throttle",
+        details: "The source's quotas can hold it back too.",
+        alert: Some("KuorumMirrorBehind"),
+        causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, MirrorSourceUnreachable],
+    }
+    MirrorKeepsLess = "MIRROR_KEEPS_LESS", Warning, Cluster {
+        meaning: "these mirrors delete records that their source keeps, so a failover would lose them",
+        remedy: "`kuorum mirrors status NAME` names the topics. Raise their retention, then copy anew what was \
+            deleted",
+        details: "See [own retention](mirrors.md#own-retention).",
+    }
+    MirrorTopicSkipped = "MIRROR_TOPIC_SKIPPED", Warning, Cluster {
+        meaning: "these mirrors select topics or partitions of their source that they cannot copy",
+        remedy: "`kuorum mirrors status NAME` names the topics and the causes",
+        details: "Usually a local topic has the name. Delete that, or exclude the name with `!NAME`.",
+        alert: Some("KuorumMirrorSkipsTopics"),
+    }
+    MirrorOffsetsStale = "MIRROR_OFFSETS_STALE", Warning, Cluster {
+        meaning: "the groups' offsets of these mirrors are over a minute old, so a failover would repeat work",
+        remedy: "`kuorum mirrors status NAME` says what holds them back. End that partition's open transaction at \
+            the source, let it catch up, or fail its topic over",
+        details: "See [groups](mirrors.md#groups).",
+        alert: Some("KuorumMirrorOffsetsStale"),
+        causes: &[MirrorSourceUnreachable, MirrorStopped, MirrorLagging],
+    }
+    MirrorGroupConflict = "MIRROR_GROUP_CONFLICT", Warning, Application {
+        meaning: "groups of these mirrors are used in both clusters, and do not get the source's offsets",
+        remedy: "`kuorum mirrors status NAME` names them. Stop them on one side, then run `kuorum mirrors \
+            promote` or `follow` with --group",
+        details: "See [moving a group](mirrors.md#moving-a-group).",
+    }
+    MirrorOpening = "MIRROR_OPENING", Warning, Cluster {
+        meaning: "these partitions were promoted or failed over, and do not accept producers yet",
+        remedy: "they open once they have a leader and enough replicas in sync: start the missing brokers",
+        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+    }
+    ShareDeliveryFailing = "SHARE_DELIVERY_FAILING", Warning, Cluster {
+        meaning: "the members of a share group get no records from a partition",
+        remedy: "resolve the cluster's other problems first, then read the log of the partition's leader",
+        details: "The log cannot be read, the group's state cannot be stored, or `share.memory.max.bytes` is used \
+            up and must be raised.",
+        alert: Some("KuorumShareDeliveryFailing"),
+        causes: &[DamagedLogs, LeaderlessPartitions, UnderMinIsrPartitions, TooFewBrokersForShareGroups,
+            ArchiveUnavailable],
+    }
+    ShareGroupsUnknown = "SHARE_GROUPS_UNKNOWN", Warning, Cluster {
+        meaning: "a coordinator or a partition's leader did not report in time, so share groups may have problems \
+            that are not shown",
+        remedy: "this passes within seconds after a failover. Otherwise check the brokers",
+        causes: &[FencedBrokers, UnconfirmedBrokers, BrokersNotInspected, LeaderlessPartitions],
+    }
+    DeadLettersFailing = "DEAD_LETTERS_FAILING", Warning, Application {
+        meaning: "a share group's dead letters cannot be written, so their records stay unfinished and retention \
+            may delete them",
+        remedy: "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the letters are \
+            retried automatically",
+        details: "See [dead letters](queues.md#dead-letters).",
+        alert: Some("KuorumDeadLettersFailing"),
+        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+    }
+    ShareKeysBlocked = "SHARE_KEYS_BLOCKED", Warning, Application {
+        meaning: "a record of an ordered share group was rejected or reached the delivery limit, so the later \
+            records of its key are not delivered",
+        remedy: "`kuorum groups describe GROUP` lists the records. Those that workers released are still retried. \
+            For the others, fix the cause and run `kuorum groups retry GROUP --all`, or give a record up \
+            with `kuorum groups skip`",
+        details: "See [blocked keys](queues.md#blocked-keys).",
+        alert: Some("KuorumShareKeysBlocked"),
+    }
+    DiskSpaceLow = "DISK_SPACE_LOW", Notice, Cluster {
+        meaning: "a disk is nearly full",
+        remedy: "lower retention, move replicas or enlarge it before it stops taking records",
+        details: "See [the thresholds](operations.md#a-disk-is-full).",
+        alert: Some("KuorumDiskSpaceLow"),
+    }
+    AdvertisedAddressUnreachable = "ADVERTISED_ADDRESS_UNREACHABLE", Notice, Cluster {
+        meaning: "the active controller cannot connect to this address, but to that of other brokers",
+        remedy: "if clients cannot either, correct advertised.listeners or the firewall, and drain the broker \
+            until then",
+        details: "It tries every client listener each 5 s. This one failed twice, while at least half of the \
+            brokers accepted. No leader moves, because clients may see another network.",
+    }
+    ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
+        meaning: "these nodes cannot reach a controller that is up, so the next failover may fence a broker or \
+            fail",
+        remedy: "check firewalls and routes to its controller.listener",
+    }
+    SlowNameLookups = "SLOW_NAME_LOOKUPS", Notice, Cluster {
+        meaning: "name lookups (DNS) are slow or fail; these nodes use the last good answers, and will be slow to \
+            restart or to notice a changed address",
+        remedy: "repair the name server before you restart or move nodes",
+        details: "Slow means over 250 ms. See [host names](quorum.md#host-names).",
+    }
+    SlowQuorumDisk = "SLOW_QUORUM_DISK", Notice, Cluster {
+        meaning: "slow syncs delay the quorum, and can prevent elections",
+        remedy: "check the disk of metadata.log.dir, and what else uses it",
+        details: "A write took longer than [`quorum.election.timeout.max.ms`](quorum.md#slow-disks-and-links), or \
+            each of the last five took over 100 ms and five times as long as the others'.",
+    }
+    ClockSkew = "CLOCK_SKEW", Notice, Cluster {
+        meaning: "these nodes' clocks differ from the time by which brokers expire records",
+        remedy: "check time synchronisation (NTP) on all nodes",
+        details: "They are over a minute off, and brokers [ignore them](faults.md). With a sole controller, either \
+            side may be the wrong one. No restart is needed.",
+    }
+    LogBlocked = "LOG_BLOCKED", Notice, Cluster {
+        meaning: "the stderr of these nodes fails or is not read, so their log lines are delayed or lost; records \
+            are not affected",
+        remedy: "free the log's disk, or restart its reader",
+        details: "See [logs](monitoring.md#logs).",
+        alert: Some("KuorumLogLinesLost"),
+    }
+    ControllerLogReverted = "CONTROLLER_LOG_REVERTED", Notice, Cluster {
+        meaning: "within the last hour, a controller came back without entries that it had acknowledged, and was \
+            sent them again",
+        remedy: "unless it was restored from a copy, its disk loses synced writes and should be replaced",
+    }
+    FilesSetAside = "FILES_SET_ASIDE", Notice, Cluster {
+        meaning: "a broker cut damaged bytes from a log when it started",
+        remedy: "check its disk, and remove the file once the replica is in sync",
+        details: "See [repairs](repair.md).",
+    }
+    FilesRebuilt = "FILES_REBUILT", Notice, Cluster {
+        meaning: "these files were damaged or outdated, and their broker has replaced them",
+        remedy: "check its disk. The note ends when the broker restarts",
+        details: "They are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
+            [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's \
+            topics.",
+    }
+    ConfigFilesDisagree = "CONFIG_FILES_DISAGREE", Notice, Cluster {
+        meaning: "a value stays in force until the config files of all nodes are known and agree, and retention \
+            meanwhile keeps what any file would keep",
+        remedy: "correct the files and restart those nodes. Start, upgrade or remove a node whose file is unknown",
+        details: "See [defaults in files](operations.md#defaults-in-files).",
+        causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable],
+    }
+    ConfigAwaitsConfirmation = "CONFIG_AWAITS_CONFIRMATION", Notice, Cluster {
+        meaning: "the brokers' files have values that earlier releases ignored, and that could lose records or \
+            refuse writes",
+        remedy: "remove those lines and restart the brokers, or confirm each with `kuorum configs`",
+        details: "See [defaults in files](operations.md#defaults-in-files).",
+    }
+    CertificatesNotReloaded = "CERTIFICATES_NOT_RELOADED", Notice, Cluster {
+        meaning: "a changed key store, trust store or revocation list cannot work, so the previous one stays in \
+            use",
+        remedy: "a restart would end that, so repair the file first",
+        details: "See [reloading](security.md#reloading-and-expiry).",
+        alert: Some("KuorumCertificateNotReloaded"),
+    }
+    RevocationListExpired = "REVOCATION_LIST_EXPIRED", Notice, Cluster {
+        meaning: "the list still applies, but certificates that were revoked since can connect",
+        remedy: "replace the file at ssl.crl.location; it is reloaded without a restart",
+        alert: Some("KuorumRevocationListExpired"),
+    }
+    AuthorizerMissing = "AUTHORIZER_MISSING", Notice, Cluster {
+        meaning: "other nodes apply ACLs, but through these any user can do anything, including changing passwords \
+            and ACLs",
+        remedy: "set authorizer.class.name on every broker and controller",
+        details: "Set `super.users` with it.",
+    }
+    ControllerMayFoundCluster = "CONTROLLER_MAY_FOUND_CLUSTER", Notice, Cluster {
+        meaning: "a controller's settings name only itself, so on an empty volume it would found a second cluster",
+        remedy: "remove its controller.quorum.voters, list all controllers in \
+            controller.quorum.bootstrap.servers, and restart it",
+        details: "See [a lost first node](quorum.md#the-first-node-has-lost-its-disk).",
+    }
+    DataNotOnVolume = "DATA_NOT_ON_VOLUME", Notice, Cluster {
+        meaning: "a container has a volume, but its data is elsewhere",
+        remedy: "stop it, copy the data to the volume with `docker cp -a`, and set log.dirs",
+        details: "See [the data directory](server.md#the-data-directory).",
+    }
+    ReplicaLimitNear = "REPLICA_LIMIT_NEAR", Notice, Cluster {
+        meaning: "these brokers hold 80 % or more of their replica limit, which is half of their open file limit; \
+            topics that do not fit are refused",
+        remedy: "raise the open file limit (ulimit -Hn) and restart them, or add brokers",
+        details: "See [the limit](operations.md#how-many-replicas).",
+    }
+    BalancerBlocked = "BALANCER_BLOCKED", Notice, Cluster {
+        meaning: "the balancer cannot move some replicas",
+        remedy: "`kuorum balancer` says why and what to do",
+        details: "See [the blockers](balancer.md#blockers).",
+        causes: &[FencedBrokers, UnconfirmedBrokers, LeaderlessPartitions, UnderMinIsrPartitions],
+    }
+    InternalTopicsFewReplicas = "INTERNAL_TOPICS_FEW_REPLICAS", Notice, Cluster {
+        meaning: "losing one broker can stop consumer groups or transactions, and losing its disk can lose their \
+            state",
+        remedy: "add replicas with `kuorum topics replicate`",
+        details: "This follows growing from one node. See [adding replicas](operations.md#adding-replicas).",
+    }
+    ArchiveShortRetention = "ARCHIVE_SHORT_RETENTION", Notice, Cluster {
+        meaning: "archive.retention.ms is less than archive.interval.ms, so every restore point but the newest is \
+            deleted after a day",
+        remedy: "raising it keeps those that are still there",
+    }
+    ArchiveNeedsUpgrade = "ARCHIVE_NEEDS_UPGRADE", Notice, Cluster {
+        meaning: "nothing is archived yet",
+        remedy: "set kuorum.version=4 with `kuorum features upgrade`",
+    }
+    RestoreUnfinished = "RESTORE_UNFINISHED", Notice, Cluster {
+        meaning: "the older records of these restored partitions are only in the archive",
+        remedy: "`kuorum archive copy-inherited` brings them back to the replicas, from kuorum.version 5",
+    }
+    MirrorSourceTopicMissing = "MIRROR_SOURCE_TOPIC_MISSING", Notice, Cluster {
+        meaning: "these mirrors have topics that their source no longer lists",
+        remedy: "`kuorum mirrors status NAME` names them. Fail a topic over to keep or delete the copy, or give \
+            the login its right back",
+    }
+    MirrorPaused = "MIRROR_PAUSED", Notice, Cluster {
+        meaning: "these mirrors copy nothing, and stop if the source deletes records meanwhile that they have not \
+            copied",
+        remedy: "run `kuorum mirrors resume NAME`",
+        alert: Some("KuorumMirrorPaused"),
+    }
+    GroupRecordsExpired = "GROUP_RECORDS_EXPIRED", Notice, Application {
+        meaning: "records were deleted before these consumer groups had read them. A consumer that starts now goes \
+            where its auto.offset.reset says",
+        remedy: "raise the topic's retention, and restore the topic under another name if you need the records. \
+            The note ends when the group commits, is reset or is deleted",
+        details: "See [restoring a topic](recovery.md#restoring-a-topic). In a cluster that uses transactions, a \
+            single deleted offset is not reported, because it may be a marker.",
+    }
+    GroupNeverCommitted = "GROUP_NEVER_COMMITTED", Notice, Application {
+        meaning: "these consumer groups have had members for a minute or more, and their topics have records, but \
+            none has committed an offset",
+        remedy: "read the consumers' logs: they may fail on their first record",
+        details: "A consumer that starts at the end of an idle topic looks the same until its first commit. Groups \
+            of `kafka-console-consumer` are left out. The note stays after the members have left, until the \
+            group commits or is deleted. `kuorum groups describe` names its clients.",
+    }
+    StuckGroups = "STUCK_GROUPS", Notice, Application {
+        meaning: "these consumer groups have members but make no progress",
+        remedy: "`kuorum groups describe GROUP` shows the assignment, and `kuorum events --group GROUP` the \
+            causes of rebalances; also check the consumers' logs",
+        details: "See [how far behind](consumer-groups.md#how-far-behind).",
+        alert: Some("KuorumGroupBehind"),
+        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+    }
+    ShareLocksExpiring = "SHARE_LOCKS_EXPIRING", Notice, Application {
+        meaning: "in the last five minutes, workers held records for longer than their locks, so those may be \
+            processed twice",
+        remedy: "lower the workers' max.poll.records, renew the locks, or raise share.record.lock.duration.ms. If \
+            a worker hangs, restart it",
+        details: "See [slow workers](queues.md#slow-workers).",
+    }
+    ShareWindowFull = "SHARE_WINDOW_FULL", Notice, Application {
+        meaning: "an ordered share group has share.ordering.window.records unfinished records in a partition, so \
+            no key gets newer ones",
+        remedy: "if the record at that offset is blocked, retry or skip it. Otherwise its key has a backlog, \
+            which is processed one record at a time",
+        alert: Some("KuorumShareWindowFull"),
+        causes: &[ShareKeysBlocked],
+    }
+    ShareRecordsExpired = "SHARE_RECORDS_EXPIRED", Notice, Application {
+        meaning: "in the last 24 hours, records were deleted before a share group had finished them. The keys that \
+            they blocked continued without them, and dead letters that could not be written in time have no \
+            key or value",
+        remedy: "`kuorum events --group GROUP` shows when, and how many",
+        details: "If you need the records, [restore the topic](recovery.md#restoring-a-topic) under another name.",
+    }
+    ShareRecordsDiscarded = "SHARE_RECORDS_DISCARDED", Notice, Application {
+        meaning: "in the last 24 hours, a share group discarded failed records, because it has no dead-letter \
+            topic",
+        remedy: "read them from the topic while it has them: the leader's log gives the first offsets. Set the \
+            group's errors.deadletterqueue.topic.name",
+        details: "The note ends early if the partition's leader changes. See [dead \
+            letters](queues.md#dead-letters).",
+    }
+    TimestampsInWrongUnit = "TIMESTAMPS_IN_WRONG_UNIT", Notice, Application {
+        meaning: "producers of these topics send timestamps that are decades off, as if they counted in another \
+            unit: retention.ms deletes such records at once, or never",
+        remedy: "have them send milliseconds since 1970 or no timestamp, or set \
+            message.timestamp.type=LogAppendTime on the topic",
+    }
+    CertificatesExpiring = "CERTIFICATES_EXPIRING", Info, Cluster {
+        meaning: "new connections fail once a certificate or its issuer has expired",
+        remedy: "replace the key store file; it is reloaded without a restart",
+        details: "The note begins 30 days before, and the alert 14. `kuorum security init --nodes NAME --renew` \
+            makes a new certificate.",
+        alert: Some("KuorumCertificateExpiring"),
+    }
+    UnidentifiedLogs = "UNIDENTIFIED_LOGS", Info, Cluster {
+        meaning: "logs without a topic id were set aside, as a power cut can leave them",
+        remedy: "look at the records with `kuorum dump-log`, then delete the directories or move them out of \
+            log.dirs",
+        details: "See [stray logs](operations.md#stray-logs).",
+    }
+    ShareTopicCompacted = "SHARE_TOPIC_COMPACTED", Info, Application {
+        meaning: "an ordered share group reads a compacted topic, so it may never get a key's older records",
+        remedy: "if each record counts, set the topic's cleanup.policy=delete",
+    }
+    ShareReadsAborted = "SHARE_READS_ABORTED", Info, Application {
+        meaning: "these ordered share groups deliver the records of aborted transactions",
+        remedy: "set the group's share.isolation.level=read_committed",
+        details: "It is noted only in a cluster that has used transactions.",
+    }
+    OpenListeners = "OPEN_LISTENERS", Info, Cluster {
+        meaning: "whoever reaches an open listener can use it without authenticating",
+        remedy: "docs/security.md shows how to secure a running cluster",
+        details: "A listener with `plaintext.allowed=true` counts as open, and one on loopback does not.",
+    }
+    AuthorizerInAuditMode = "AUTHORIZER_IN_AUDIT_MODE", Info, Cluster {
+        meaning: "requests that the ACLs deny are recorded but allowed",
+        remedy: "set authorizer.mode=enforce when the audit log shows no more of them",
+        details: "Restart the nodes one by one for that.",
+    }
+    TopicsWeakDurability = "TOPICS_WEAK_DURABILITY", Info, Application {
+        meaning: "in these replicated topics, a fault on one node can lose acknowledged records or stop writes",
+        remedy: "they need three replicas, min.insync.replicas=2 and clean elections. `kuorum topics replicate \
+            TOPIC` raises the first two, and `kuorum configs` changes settings",
+        details: "See [adding replicas](operations.md#adding-replicas).",
+    }
+    TopicsNotReplicated = "TOPICS_NOT_REPLICATED", Info, Application {
+        meaning: "these topics have one replica, so they are offline while its broker is down, and lost with its \
+            disk",
+        remedy: "unless that is intended, add replicas with `kuorum topics replicate`",
+        details: "See [adding replicas](operations.md#adding-replicas).",
+    }
+    PageCacheDurability = "PAGE_CACHE_DURABILITY", Info, Application {
+        meaning: "these topics have acks.durability=page.cache",
+        remedy: "unless that is intended, set acks.durability=flushed",
+        details: "See [what an acknowledgement means](operations.md#what-an-acknowledgement-means).",
+    }
+    ZookeeperIgnored = "ZOOKEEPER_IGNORED", Info, Cluster {
+        meaning: "the node has settings for ZooKeeper, and is a cluster of its own",
+        remedy: "remove zookeeper.connect. For several brokers, set up a quorum",
+        details: "See [ZooKeeper](server.md#zookeeper).",
+    }
+    OlderFeatureLevels = "OLDER_FEATURE_LEVELS", Info, Cluster {
+        meaning: "the cluster uses the feature levels of an earlier version",
+        remedy: "when all controllers and brokers run this version, and you will not roll back, raise the levels \
+            with `kuorum features upgrade`",
+        details: "See [finishing an upgrade](upgrading.md#raising-the-feature-levels).",
+    }
+    BalancerOff = "BALANCER_OFF", Info, Cluster {
+        meaning: "the replicas of a broker that is gone for good are not replaced. Upgraded clusters start like \
+            this",
+        remedy: "to have them replaced, set balancer.mode=heal",
+        details: "See [the balancer](balancer.md).",
+    }
+    RestoreRefilling = "RESTORE_REFILLING", Info, Cluster {
+        meaning: "the replicas are downloading their older records",
+        remedy: "keep the archive reachable until all have them",
+    }
+    ArchiveInherited = "ARCHIVE_INHERITED", Info, Cluster {
+        meaning: "this cluster needs the archive of the one that it was restored from",
+        remedy: "keep that until this note ends, which `kuorum archive copy-inherited` brings about",
+    }
+    ArchiveOtherClusters = "ARCHIVE_OTHER_CLUSTERS", Info, Cluster {
+        meaning: "other clusters have objects at this archive.url, each under its own prefix",
+        remedy: "a restore from this URL needs --point",
+    }
+    VoterJoining = "VOTER_JOINING", Info, Cluster {
+        meaning: "a new controller is catching up",
+        remedy: "wait: it becomes a voter when it has",
+    }
+    EvenVoters = "EVEN_VOTERS", Info, Cluster {
+        meaning: "an even number of voters survives no more failures than one fewer",
+        remedy: "add one with `kuorum quorum add`",
+    }
+}

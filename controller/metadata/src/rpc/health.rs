@@ -1,0 +1,43 @@
+//! The one request with which a controller learns everything that health needs from a broker.
+
+use serde::{Deserialize, Serialize};
+
+use super::archive_check::ArchiveReport;
+use super::damage::DamageReport;
+use super::internal::{CommittedTruncation, CoordinatorPage, ListenerReport, StrayLog};
+use super::mirror::MirrorReport;
+use super::security::SecurityReport;
+
+/// GET → a [`BrokerHealth`]. Brokers up to 0.4.0 lack it, and have a route for each part.
+pub const PATH_HEALTH: &str = "/internal/v1/health";
+
+/// What may be wrong on one broker. `P` is the admin API's `GroupPartition`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "P: Deserialize<'de> + Default"))]
+pub struct BrokerHealth<P> {
+    pub listeners: Vec<ListenerReport>,
+    pub security: Option<SecurityReport>,
+    pub strays: Vec<StrayLog>,
+    pub truncations: Vec<CommittedTruncation>,
+    pub damage: Vec<DamageReport>,
+    pub rebuilt_files: Vec<String>,
+    pub archive: ArchiveReport,
+    pub mirrors: Vec<MirrorReport>,
+    /// The share groups' partitions that need an operator or whose state is unknown.
+    pub share_problems: Option<CoordinatorPage<(String, P)>>,
+    /// `None` if the groups could not be examined in time.
+    pub group_notes: Option<Vec<GroupNote>>,
+    /// The other parts that failed or took too long, in words.
+    pub unfinished: Vec<String>,
+}
+
+/// A finding about a group that the broker coordinates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupNote {
+    /// The name of a [`crate::health::HealthCode`].
+    pub code: String,
+    pub group: String,
+    pub topic: Option<String>,
+    /// Names no group or topic.
+    pub detail: String,
+}
