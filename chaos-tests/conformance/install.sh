@@ -59,7 +59,14 @@ for client in "$@"; do
             "$here/install.sh" {,older-}{librdkafka,java,kafkajs} || exit 1
             need go "the Go clients"
             (cd "$here/matrix/go" && go build -o "$work/go-readers" .) || exit 1 ;;
-        migration) "$here/install.sh" matrix streams || exit 1 ;;
+        monitoring)
+            venv python python/requirements.txt
+            [ ! -x "$work/prometheus/usr/bin/prometheus" ] || continue
+            need apt-get "Debian's Prometheus"
+            # The package is only unpacked, because installing it would start a server.
+            (mkdir -p "$work/prometheus" && cd "$work/prometheus" && apt-get update -qq &&
+                apt-get download -qq prometheus && dpkg -x prometheus_*.deb . && rm prometheus_*.deb) || exit 1 ;;
+        migration) "$here/install.sh" matrix streams mirror || exit 1 ;;
         kafka-[0-9].[0-9] | debezium) jars "$client-jars" "$client.xml" ;;
         mysql)
             [ -z "${MYSQL_DIR:-}" ] || continue

@@ -7,6 +7,7 @@
 # SAMPLE=n runs nine stories, which n selects.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `share-CLIENT` and `share-tools` use share groups; `share-stories` shows what order per key is for.
+# `monitoring` runs the Grafana board and the alert rules in a real Prometheus.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
 # `migration` moves from Apache Kafka through mirrors; it too runs only when it is chosen.
@@ -28,7 +29,7 @@ if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
     secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
 else
-    open=("${families[@]}" "${shares[@]}" share-tools share-mirror "${open[@]}" connect streams)
+    open=("${families[@]}" "${shares[@]}" share-tools share-mirror monitoring "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
         {librdkafka,rust}:pem java:{jks,pkcs12} share-tools:scram)
 fi
@@ -64,7 +65,7 @@ if [ -n "${DEV:-}" ]; then
 fi
 if [ -n "${KUORUM_BOOTSTRAP:-}" ]; then
     running=given
-    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror|migration|archive)$')
+    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror|migration|archive|monitoring)$')
 else
     running='' issuer=''
     trap 'cluster clean; [ -z "$issuer" ] || kill "$issuer"' EXIT
@@ -77,6 +78,7 @@ export KUORUM_BOOTSTRAP KUORUM_ADMIN LIBS="$work/jars" KUORUM="$BIN_DIR/kuorum" 
 # Replaces this script's cluster if it is of the other kind.
 use_cluster() { # open|secure
     local settings="log.cleaner.backoff.ms=500 group.share.min.record.lock.duration.ms=4000" secure=
+    settings+=" log.retention.check.interval.ms=2000"
     [ "$running" != given ] && [ "$running" != "$1" ] || return 0
     cluster clean
     unset KUORUM_COMMAND_CONFIG SECURE
@@ -125,6 +127,7 @@ for story in $clients; do
         mirror) WORK=$work "$here/mirror/mirror.sh" ;;
         migration) WORK=$work PYTHONPATH="$here/python:$here/matrix" "$work/python/bin/python" -B "$here/migration/migration.py" ;;
         archive) WORK=$work PYTHONPATH="$here/python:$here/matrix" "$work/python/bin/python" -B "$here/archive/archive.py" ;;
+        monitoring) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/monitoring/board.py" ;;
         compaction) (cd "$here/python" && JAVA_READER="$here/java/FromTheBeginning.java" "$work/python/bin/python" -B compaction.py) ;;
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;

@@ -122,7 +122,7 @@ tests:
             exp_annotations:
               summary: a loses lines of its own log.
               description: Repair whatever stores or reads its stderr.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#log_blocked
 
   - interval: 1m
     input_series:
@@ -137,7 +137,7 @@ tests:
             exp_annotations:
               summary: 3 partitions have no leader.
               description: Start a broker that `kuorum status` names.
-              runbook: docs/operations.md#forcing-an-unclean-election
+              runbook: docs/health.md#leaderless_partitions
 
   - interval: 1m
     input_series:
@@ -152,7 +152,7 @@ tests:
             exp_annotations:
               summary: 3 partitions refuse writes with acks=all.
               description: Too few replicas are in sync. Start the missing brokers.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#under_min_isr_partitions
 
   - interval: 1m
     input_series:
@@ -167,7 +167,7 @@ tests:
             exp_annotations:
               summary: 3 partitions have a replica out of sync.
               description: Do not stop another broker until it has caught up.
-              runbook: docs/operations.md#restarting-a-broker
+              runbook: docs/health.md#under_replicated_partitions
 
   - interval: 1m
     input_series:
@@ -182,7 +182,7 @@ tests:
             exp_annotations:
               summary: 3 brokers are fenced.
               description: Start them, or remove those that are gone for good.
-              runbook: docs/operations.md#adding-and-removing-brokers
+              runbook: docs/health.md#fenced_brokers
 
   - interval: 1m
     input_series:
@@ -229,7 +229,7 @@ tests:
             exp_annotations:
               summary: A slow disk delays writes.
               description: Check the disk that `kuorum status` names.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#slow_disk
 
   - interval: 1m
     input_series:
@@ -244,7 +244,7 @@ tests:
             exp_annotations:
               summary: Running brokers cannot reach each other.
               description: Check the network of the broker that `kuorum status` names.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#broker_link_down
 
   - interval: 1m
     input_series:
@@ -298,14 +298,14 @@ tests:
       - series: kafka_server_brokertopicmetrics_totalproducerequests_total{job="kuorum",instance="a"}
         values: 0+100x30
     alert_rule_test:
-      - {alertname: KuorumWritesFailing, eval_time: 19m}
+      - {alertname: KuorumWritesFailing, eval_time: 12m}
       - alertname: KuorumWritesFailing
-        eval_time: 20m
+        eval_time: 13m
         exp_alerts:
           - exp_labels: {severity: warning, job: kuorum}
             exp_annotations:
               summary: More than 1 % of Produce requests fail.
-              description: kafka_network_requestmetrics_errors_total has the error codes.
+              description: "`kuorum clients` names the clients, with their last error and its topic."
               runbook: docs/operations.md#when-something-breaks
 
   - interval: 1m
@@ -321,7 +321,7 @@ tests:
             exp_annotations:
               summary: Open transactions block read_committed consumers in 3 partitions.
               description: Run `kuorum transactions find-hanging`.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#hanging_transactions
 
   - interval: 1m
     input_series:
@@ -336,7 +336,7 @@ tests:
             exp_annotations:
               summary: Group g is more than 15 minutes behind on t.
               description: Run `kuorum groups describe`, and read the consumers' logs.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#stuck_groups
 
   - interval: 1m
     input_series:
@@ -358,45 +358,45 @@ tests:
       - series: kuorum_sharegroup_blocked_keys{job="kuorum",instance="a",group="g",topic="t"}
         values: 0x9 1x20
     alert_rule_test:
-      - {alertname: KuorumShareKeysBlocked, eval_time: 14m}
+      - {alertname: KuorumShareKeysBlocked, eval_time: 11m}
       - alertname: KuorumShareKeysBlocked
-        eval_time: 15m
+        eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
             exp_annotations:
               summary: Share group g has blocked keys in t.
               description: Run `kuorum groups describe`, then `kuorum groups retry` or `skip`.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#share_keys_blocked
 
   - interval: 1m
     input_series:
       - series: kuorum_sharegroup_failing_dead_letters{job="kuorum",instance="a",group="g",topic="t"}
         values: 0x9 1x20
     alert_rule_test:
-      - {alertname: KuorumDeadLettersFailing, eval_time: 14m}
+      - {alertname: KuorumDeadLettersFailing, eval_time: 11m}
       - alertname: KuorumDeadLettersFailing
-        eval_time: 15m
+        eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
             exp_annotations:
               summary: Share group g cannot write dead letters for t.
               description: Run `kuorum status` for the cause.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#dead_letters_failing
 
   - interval: 1m
     input_series:
       - series: kuorum_sharegroup_failing_partitions{job="kuorum",instance="a",group="g",topic="t"}
         values: 0x9 1x20
     alert_rule_test:
-      - {alertname: KuorumShareDeliveryFailing, eval_time: 14m}
+      - {alertname: KuorumShareDeliveryFailing, eval_time: 11m}
       - alertname: KuorumShareDeliveryFailing
-        eval_time: 15m
+        eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
             exp_annotations:
               summary: Brokers cannot deliver records of t to share group g.
               description: Run `kuorum status` for the cause.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#share_delivery_failing
 
   - interval: 1m
     input_series:
@@ -411,7 +411,7 @@ tests:
             exp_annotations:
               summary: Share group g gets no new records from a partition of t.
               description: Run `kuorum groups describe` to find the key that fills the window.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#share_window_full
 
   - interval: 1m
     input_series:
@@ -428,7 +428,7 @@ tests:
             exp_annotations:
               summary: Listener CLIENT of a is near its connection limit.
               description: At the limit, new clients hang. Close idle clients or raise the limit.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#connection_limit_reached
 
   - interval: 1m
     input_series:
@@ -443,7 +443,7 @@ tests:
             exp_annotations:
               summary: The certificate of listener CLIENT of a expires within 14 days.
               description: Replace the key store file. It is reloaded without a restart.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#certificates_expiring
 
   - interval: 1m
     input_series:
@@ -458,7 +458,7 @@ tests:
             exp_annotations:
               summary: a reports NEW_CONNECTIONS_FAIL.
               description: Run kuorum status for the cause before you restart any node.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#new_connections_fail
 
   - interval: 1m
     input_series:
@@ -473,7 +473,7 @@ tests:
             exp_annotations:
               summary: a has an expired revocation list.
               description: Replace the file. It is reloaded without a restart.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#revocation_list_expired
 
   - interval: 1m
     input_series:
@@ -488,7 +488,7 @@ tests:
             exp_annotations:
               summary: a cannot load the changed certificate of listener CLIENT.
               description: Repair the file before you restart the node.
-              runbook: docs/operations.md#when-something-breaks
+              runbook: docs/health.md#certificates_not_reloaded
 
   - interval: 1m
     input_series:
@@ -505,7 +505,7 @@ tests:
             exp_annotations:
               summary: 3 partitions of mirror old have stopped copying.
               description: "`kuorum mirrors status` gives the cause. Fail the topic over, or copy it anew."
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_stopped
 
   - interval: 1m
     input_series:
@@ -520,7 +520,7 @@ tests:
             exp_annotations:
               summary: The source of mirror old has records that are missing here, in 3 promoted partitions.
               description: Stop its producers. `kuorum mirrors verify` lists the records.
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_source_grew
 
   - interval: 1m
     input_series:
@@ -541,7 +541,7 @@ tests:
             exp_annotations:
               summary: Mirror old is more than a minute behind.
               description: A failover would lose what it lacks. Check the throttle and the network.
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_lagging
 
   - interval: 1m
     input_series:
@@ -558,7 +558,7 @@ tests:
               description: >-
                 `kuorum mirrors status` names the cause.
                 End the source's open transaction, or fail that topic over.
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_offsets_stale
 
   - interval: 1m
     input_series:
@@ -573,7 +573,7 @@ tests:
             exp_annotations:
               summary: Mirror old cannot read its source.
               description: "`kuorum mirrors status` says whether the network, the login or a right is at fault."
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_source_unreachable
 
   - interval: 1m
     input_series:
@@ -588,7 +588,7 @@ tests:
             exp_annotations:
               summary: Mirror old cannot follow 3 topics that it selects.
               description: "`kuorum mirrors status` names them and the cause."
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_topic_skipped
 
   - interval: 1m
     input_series:
@@ -603,7 +603,7 @@ tests:
             exp_annotations:
               summary: Mirror old has been paused for an hour.
               description: Resume it before the source deletes records that it lacks.
-              runbook: docs/operations.md#when-a-mirror-has-a-problem
+              runbook: docs/health.md#mirror_paused
 
   - interval: 1m
     input_series:
@@ -618,7 +618,7 @@ tests:
             exp_annotations:
               summary: The newest restore point is more than three intervals old.
               description: "A disaster would lose everything since. `kuorum archive status` gives the cause."
-              runbook: docs/operations.md#when-the-archive-has-a-problem
+              runbook: docs/health.md#archive_behind
 
   - interval: 1m
     input_series:
@@ -633,4 +633,65 @@ tests:
             exp_annotations:
               summary: The archive reports ARCHIVE_DAMAGED.
               description: "`kuorum archive status` names the nodes or objects. Local disks may fill meanwhile."
-              runbook: docs/operations.md#when-the-archive-has-a-problem
+              runbook: docs/health.md#archive_damaged
+
+  # Only findings without a cause and without a more specific alert fire the general ones.
+  - interval: 1m
+    input_series:
+      - series: kuorum_health_findings{job="kuorum",code="LOST_RECORDS",severity="critical",fault="cluster"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="GROUP_RECORDS_EXPIRED",severity="notice",fault="application"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="VOTERS_BEHIND",severity="warning",cause="DISK_FULL"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="OPEN_LISTENERS",severity="info"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="SHARE_KEYS_BLOCKED",severity="warning",covered_by="KuorumShareKeysBlocked"}
+        values: 0x9 1x20
+      - series: kuorum_sharegroup_blocked_keys{job="kuorum-partitions",group="g",topic="t"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumHealthProblem, eval_time: 11m}
+      - alertname: KuorumHealthProblem
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, code: LOST_RECORDS, fault: cluster}
+            exp_annotations:
+              summary: Health reports LOST_RECORDS, a fault of the cluster.
+              description: "`kuorum status` names what is affected, and the remedy."
+              runbook: docs/health.md#lost_records
+      - alertname: KuorumHealthNote
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, code: GROUP_RECORDS_EXPIRED, fault: application}
+            exp_annotations:
+              summary: Health notes GROUP_RECORDS_EXPIRED, a fault of the application.
+              description: "`kuorum status` names what is affected, and the remedy."
+              runbook: docs/health.md#group_records_expired
+
+  # A combined node dies, and raises one alert.
+  - interval: 1m
+    input_series:
+      - series: up{job="kuorum",instance="a:1"}
+        values: 1x9 0x20
+      - series: up{job="kuorum",instance="a:2"}
+        values: 1x9 0x20
+      - series: up{job="kuorum-partitions",instance="a:1"}
+        values: 1x9 0x20
+      - series: kuorum_node_info{job="kuorum",instance="a:1",node_id="1",role="broker"}
+        values: 1x9 stale
+      - series: kuorum_node_info{job="kuorum",instance="a:2",node_id="1",role="controller"}
+        values: 1x9 stale
+      - series: kafka_controller_kafkacontroller_fencedbrokercount{job="kuorum",instance="b:2"}
+        values: 0x9 1x20
+      - series: kafka_server_replicamanager_underreplicatedpartitions{job="kuorum",instance="b:1"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="FENCED_BROKERS",severity="warning",covered_by="KuorumFencedBrokers"}
+        values: 0x9 1x20
+      - series: kuorum_health_findings{job="kuorum",code="CONTROLLERS_UNREACHABLE",severity="warning",covered_by="KuorumNodeDown"}
+        values: 0x9 1x20
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertname!="KuorumNoActiveController"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="KuorumNodeDown",instance="a:1"}', value: 1}

@@ -5,7 +5,19 @@ groups:
   - name: kuorum
     rules:
       - alert: KuorumNodeDown
-        expr: up{job=~"kuorum.*"} == 0
+        # One alert for a process, although a broker is in two jobs and a combined node has two ports.
+        expr: |-
+          up{job=~"kuorum.*"} == 0
+            unless on (job, instance) (
+              up{job=~".*partitions.*"} and on (instance) up{job=~"kuorum.*", job!~".*partitions.*"} == 0
+            )
+            unless on (job, instance) (
+              label_replace(last_over_time(kuorum_node_info{role="controller"}[1d]), "host", "$1", "instance", "(.*):.*")
+                and on (job, node_id, host) (
+                  label_replace(last_over_time(kuorum_node_info{role="broker"}[1d]), "host", "$1", "instance", "(.*):.*")
+                    and on (job, instance) up == 0
+                )
+            )
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -28,7 +40,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} loses lines of its own log."
           description: Repair whatever stores or reads its stderr.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#log_blocked
 
       - alert: KuorumNoActiveController
         # Controllers that are down report nothing. The count is then 0 for each job that has
@@ -53,7 +65,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no leader."
           description: Start a broker that `kuorum status` names.
-          runbook: docs/operations.md#forcing-an-unclean-election
+          runbook: docs/health.md#leaderless_partitions
 
       - alert: KuorumUnderMinIsr
         expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
@@ -62,25 +74,32 @@ groups:
         annotations:
           summary: "{{ $value }} partitions refuse writes with acks=all."
           description: Too few replicas are in sync. Start the missing brokers.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#under_min_isr_partitions
 
       - alert: KuorumUnderReplicated
-        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        # A fenced broker has its own alert.
+        expr: |-
+          sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+            unless on (job) kafka_controller_kafkacontroller_fencedbrokercount > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions have a replica out of sync."
           description: Do not stop another broker until it has caught up.
-          runbook: docs/operations.md#restarting-a-broker
+          runbook: docs/health.md#under_replicated_partitions
 
       - alert: KuorumFencedBrokers
-        expr: max by (job) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
+        # Silent while as many brokers are reported as down.
+        expr: |-
+          max by (job) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
+            unless max by (job) (kafka_controller_kafkacontroller_fencedbrokercount)
+              <= count by (job) (last_over_time(kuorum_node_info{role="broker"}[1d]) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} brokers are fenced."
           description: Start them, or remove those that are gone for good.
-          runbook: docs/operations.md#adding-and-removing-brokers
+          runbook: docs/health.md#fenced_brokers
 
       - alert: KuorumDiskSpaceLow
         expr: kuorum_disk_available_bytes / kuorum_disk_size_bytes < 0.2
@@ -107,7 +126,7 @@ groups:
         annotations:
           summary: A slow disk delays writes.
           description: Check the disk that `kuorum status` names.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#slow_disk
 
       - alert: KuorumBrokerLinksDown
         expr: max by (job) (kuorum_controller_broker_links_down) > 0
@@ -116,7 +135,7 @@ groups:
         annotations:
           summary: Running brokers cannot reach each other.
           description: Check the network of the broker that `kuorum status` names.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#broker_link_down
 
       - alert: KuorumOfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
@@ -146,13 +165,13 @@ groups:
 
       - alert: KuorumWritesFailing
         expr: |-
-          sum by (job) (rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]))
-            / sum by (job) (rate(kafka_server_brokertopicmetrics_totalproducerequests_total[5m])) > 0.01
-        for: 10m
+          sum by (job) (rate(kafka_server_brokertopicmetrics_failedproducerequests_total[2m]))
+            / sum by (job) (rate(kafka_server_brokertopicmetrics_totalproducerequests_total[2m])) > 0.01
+        for: 3m
         labels: {severity: warning}
         annotations:
           summary: More than 1 % of Produce requests fail.
-          description: kafka_network_requestmetrics_errors_total has the error codes.
+          description: "`kuorum clients` names the clients, with their last error and its topic."
           runbook: docs/operations.md#when-something-breaks
 
       - alert: KuorumHangingTransactions
@@ -162,7 +181,7 @@ groups:
         annotations:
           summary: Open transactions block read_committed consumers in {{ $value }} partitions.
           description: Run `kuorum transactions find-hanging`.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#hanging_transactions
 
       - alert: KuorumGroupBehind
         expr: max by (job, consumergroup, topic) (kuorum_consumergroup_unread_age_seconds) > 900
@@ -171,7 +190,7 @@ groups:
         annotations:
           summary: Group {{ $labels.consumergroup }} is more than 15 minutes behind on {{ $labels.topic }}.
           description: Run `kuorum groups describe`, and read the consumers' logs.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#stuck_groups
 
       - alert: KuorumShareGroupBehind
         expr: max by (job, group, topic) (kuorum_sharegroup_unfinished_age_seconds) > 900
@@ -184,30 +203,30 @@ groups:
 
       - alert: KuorumShareKeysBlocked
         expr: max by (job, group, topic) (kuorum_sharegroup_blocked_keys) > 0
-        for: 5m
+        for: 2m
         labels: {severity: warning}
         annotations:
           summary: Share group {{ $labels.group }} has blocked keys in {{ $labels.topic }}.
           description: Run `kuorum groups describe`, then `kuorum groups retry` or `skip`.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#share_keys_blocked
 
       - alert: KuorumDeadLettersFailing
         expr: max by (job, group, topic) (kuorum_sharegroup_failing_dead_letters) > 0
-        for: 5m
+        for: 2m
         labels: {severity: warning}
         annotations:
           summary: Share group {{ $labels.group }} cannot write dead letters for {{ $labels.topic }}.
           description: Run `kuorum status` for the cause.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#dead_letters_failing
 
       - alert: KuorumShareDeliveryFailing
         expr: max by (job, group, topic) (kuorum_sharegroup_failing_partitions) > 0
-        for: 5m
+        for: 2m
         labels: {severity: warning}
         annotations:
           summary: Brokers cannot deliver records of {{ $labels.topic }} to share group {{ $labels.group }}.
           description: Run `kuorum status` for the cause.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#share_delivery_failing
 
       - alert: KuorumShareWindowFull
         expr: max by (job, group, topic) (kuorum_sharegroup_full_windows) > 0
@@ -216,7 +235,7 @@ groups:
         annotations:
           summary: Share group {{ $labels.group }} gets no new records from a partition of {{ $labels.topic }}.
           description: Run `kuorum groups describe` to find the key that fills the window.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#share_window_full
 
       - alert: KuorumConnectionLimitNear
         expr: kuorum_broker_connections / ignoring (set_by) kuorum_broker_connections_limit > 0.9
@@ -225,7 +244,7 @@ groups:
         annotations:
           summary: Listener {{ $labels.listener }} of {{ $labels.instance }} is near its connection limit.
           description: At the limit, new clients hang. Close idle clients or raise the limit.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#connection_limit_reached
 
       - alert: KuorumCertificateExpiring
         expr: kuorum_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -233,7 +252,7 @@ groups:
         annotations:
           summary: The certificate of listener {{ $labels.listener }} of {{ $labels.instance }} expires within 14 days.
           description: Replace the key store file. It is reloaded without a restart.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#certificates_expiring
 
       - alert: KuorumCertificateNotReloaded
         expr: kuorum_certificate_reload_failed > 0
@@ -242,7 +261,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load the changed certificate of listener {{ $labels.listener }}."
           description: Repair the file before you restart the node.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#certificates_not_reloaded
 
       - alert: KuorumSecurityProblem
         expr: kuorum_security_findings{code!="REVOCATION_LIST_EXPIRED"} > 0
@@ -251,7 +270,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}."
           description: Run kuorum status for the cause before you restart any node.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: "docs/health.md#{{ $labels.code | toLower }}"
 
       - alert: KuorumRevocationListExpired
         expr: kuorum_security_findings{code="REVOCATION_LIST_EXPIRED"} > 0
@@ -260,7 +279,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has an expired revocation list."
           description: Replace the file. It is reloaded without a restart.
-          runbook: docs/operations.md#when-something-breaks
+          runbook: docs/health.md#revocation_list_expired
 
       - alert: KuorumMirrorStopped
         expr: max by (job, mirror) (kuorum_mirror_partitions{state="stopped"}) > 0
@@ -268,7 +287,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} have stopped copying."
           description: "`kuorum mirrors status` gives the cause. Fail the topic over, or copy it anew."
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_stopped
 
       - alert: KuorumMirrorSourceGrew
         expr: max by (job, mirror) (kuorum_mirror_source_grew_partitions) > 0
@@ -276,7 +295,7 @@ groups:
         annotations:
           summary: The source of mirror {{ $labels.mirror }} has records that are missing here, in {{ $value }} promoted partitions.
           description: Stop its producers. `kuorum mirrors verify` lists the records.
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_source_grew
 
       - alert: KuorumMirrorBehind
         expr: |-
@@ -287,7 +306,7 @@ groups:
         annotations:
           summary: Mirror {{ $labels.mirror }} is more than a minute behind.
           description: A failover would lose what it lacks. Check the throttle and the network.
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_lagging
 
       - alert: KuorumMirrorOffsetsStale
         expr: |-
@@ -300,7 +319,7 @@ groups:
           description: >-
             `kuorum mirrors status` names the cause.
             End the source's open transaction, or fail that topic over.
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_offsets_stale
 
       - alert: KuorumMirrorSourceUnreachable
         expr: max by (job, mirror) (kuorum_mirror_source_reachable) == 0
@@ -309,7 +328,7 @@ groups:
         annotations:
           summary: Mirror {{ $labels.mirror }} cannot read its source.
           description: "`kuorum mirrors status` says whether the network, the login or a right is at fault."
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_source_unreachable
 
       - alert: KuorumMirrorSkipsTopics
         expr: max by (job, mirror) (kuorum_mirror_skipped_topics) > 0
@@ -318,7 +337,7 @@ groups:
         annotations:
           summary: Mirror {{ $labels.mirror }} cannot follow {{ $value }} topics that it selects.
           description: "`kuorum mirrors status` names them and the cause."
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_topic_skipped
 
       - alert: KuorumMirrorPaused
         expr: max by (job, mirror) (kuorum_mirror_paused) == 1
@@ -327,7 +346,7 @@ groups:
         annotations:
           summary: Mirror {{ $labels.mirror }} has been paused for an hour.
           description: Resume it before the source deletes records that it lacks.
-          runbook: docs/operations.md#when-a-mirror-has-a-problem
+          runbook: docs/health.md#mirror_paused
 
       - alert: KuorumArchiveBehind
         expr: max by (job) (kuorum_archive_problems{code="ARCHIVE_BEHIND"}) > 0
@@ -336,7 +355,7 @@ groups:
         annotations:
           summary: The newest restore point is more than three intervals old.
           description: "A disaster would lose everything since. `kuorum archive status` gives the cause."
-          runbook: docs/operations.md#when-the-archive-has-a-problem
+          runbook: docs/health.md#archive_behind
 
       - alert: KuorumArchiveProblem
         expr: max by (job, code) (kuorum_archive_problems{code!="ARCHIVE_BEHIND"}) > 0
@@ -345,4 +364,38 @@ groups:
         annotations:
           summary: The archive reports {{ $labels.code }}.
           description: "`kuorum archive status` names the nodes or objects. Local disks may fill meanwhile."
-          runbook: docs/operations.md#when-the-archive-has-a-problem
+          runbook: "docs/health.md#{{ $labels.code | toLower }}"
+
+      # The last two cover every health code. They are silent while a more specific alert, which the
+      # label `covered_by` names, is pending or firing, and for the consequences of another finding.
+      - alert: KuorumHealthProblem
+        expr: |-
+          max by (job, code, severity, fault) (
+            (
+              kuorum_health_findings{severity="critical"}
+                or kuorum_health_findings{severity="warning", cause="", code!="FENCED_BROKERS"}
+            ) > 0
+            unless on (job, covered_by) label_replace(
+              label_replace(ALERTS, "covered_by", "$1", "alertname", "(.+)"), "job", "$1", "job", "(.*)-partitions"
+            )
+          )
+        for: 2m
+        annotations:
+          summary: Health reports {{ $labels.code }}, a fault of the {{ $labels.fault }}.
+          description: "`kuorum status` names what is affected, and the remedy."
+          runbook: "docs/health.md#{{ $labels.code | toLower }}"
+
+      - alert: KuorumHealthNote
+        expr: |-
+          max by (job, code, fault) (
+            kuorum_health_findings{severity="notice", cause=""} > 0
+            unless on (job, covered_by) label_replace(
+              label_replace(ALERTS, "covered_by", "$1", "alertname", "(.+)"), "job", "$1", "job", "(.*)-partitions"
+            )
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Health notes {{ $labels.code }}, a fault of the {{ $labels.fault }}.
+          description: "`kuorum status` names what is affected, and the remedy."
+          runbook: "docs/health.md#{{ $labels.code | toLower }}"
