@@ -108,9 +108,12 @@ impl Setting {
             choices.find(|it| (key.default == KeyDefault::Is(it)) == is_default)
         };
         let common = COMMON.iter().find(|it| it.0 == key.name).map(|it| it.1);
+        // A floor must admit the workload's topics.
+        let floor = choices.last().copied().unwrap_or("2");
+        let floor = key.name.starts_with("topic.floor.").then_some(floor);
         Self {
             key,
-            agreed: common.or(choice(true)).unwrap_or(LARGE),
+            agreed: common.or(floor).or(choice(true)).unwrap_or(LARGE),
             different: choice(false).unwrap_or("1"),
         }
     }
