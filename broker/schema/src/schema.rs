@@ -66,8 +66,8 @@ impl Schema {
         })
     }
 
-    /// Checks that data which names this schema by `id` is not a long or a UUID that only seems to.
-    /// Such data counts as written with the schema if that is registered for its topic.
+    /// Fails for data of 8 or 16 bytes, which may be a long or a UUID, unless this schema is
+    /// registered under the subject `TOPIC-key` or `TOPIC-value`.
     pub fn confirm(&self, id: SchemaRef, topic: &str, is_key: bool) -> Result<(), &'static str> {
         let suffix = if is_key { "-key" } else { "-value" };
         let mut subjects = self.subjects.iter().flatten();

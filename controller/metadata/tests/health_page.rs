@@ -32,7 +32,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
     HealthCode::ALL.iter().map(|code| code.definition())
 }
 
-/// The alert that fires for the code if no other watches it.
+/// Returns the alert for the codes of this severity that have no alert of their own.
 fn general_alert(severity: Severity) -> Option<&'static str> {
     match severity {
         Severity::Critical | Severity::Warning => Some("KuorumHealthProblem"),

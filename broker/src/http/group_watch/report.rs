@@ -21,7 +21,7 @@ pub struct Report {
     pub summary: Group,
     /// All partitions that have a committed offset or are assigned to a member.
     pub partitions: Vec<GroupPartition>,
-    /// The number of offsets in each topic that members read without ever having committed.
+    /// The size in offsets of each subscribed topic, if the group has never committed.
     pub never_committed: BTreeMap<String, i64>,
 }
 

@@ -1,4 +1,4 @@
-//! Has the brokers check the archive's store.
+//! Asks each broker to check that it can use the archive's store.
 
 use futures_util::future::join_all;
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;

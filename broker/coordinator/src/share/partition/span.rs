@@ -246,7 +246,7 @@ impl Span {
             .then(|| self.with(State::LetterDue(cause, policy.next_write)))
     }
 
-    /// A worker may still be processing a removed record, and a failed one is owed its letter.
+    /// Keeps a removed record while a worker holds it, or until its dead letter is written.
     #[cfg_attr(feature = "mutations", without(ShareRemovalFreesKey if self.lock().is_some() => None))]
     pub fn after_removal(mut self, policy: FailurePolicy) -> Option<Self> {
         self.removed = true;
