@@ -307,7 +307,7 @@ bench: build ## criterion for the hot paths, then end to end, each beside this m
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
 # Refused before the build, which takes minutes.
-ifneq ($(and $(filter bench bench-peer bench-queues,$(MAKECMDGOALS)),$(filter-out kafka,$(PEER))),)
+ifneq ($(and $(filter bench bench-peer bench-queues bench-interference,$(MAKECMDGOALS)),$(filter-out kafka,$(PEER))),)
 $(error PEER=$(PEER) is unknown: the only peer is PEER=kafka)
 endif
 
@@ -323,6 +323,10 @@ bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error:
 
 bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.max.request.bytes, is an error: ARGS=--help
 	chaos-tests/bench/peer/limits.py $(ARGS)
+
+.PHONY: bench-interference
+bench-interference: build ## the latency of small writes during a backfill, a cold read, copies and uploads, beside an idle cluster (part of bench): BEFORE=directory of older programs, PEER=kafka, ARGS=--help
+	chaos-tests/bench/peer/interference.py $(if $(PEER),--kafka) $(PEER_ARGS)
 
 .PHONY: bench-scrub
 bench-scrub: build ## the latency of small writes with the scrub running and paused (part of bench): ARGS=--help

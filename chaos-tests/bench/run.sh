@@ -38,6 +38,7 @@ CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
 "$target/release/bench" dev --folder "$work/dev" || missed=1
 "$target/release/bench" balancer || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
+chaos-tests/bench/peer/interference.py --bin "$target/release" ${PEER:+--kafka} || missed=1
 chaos-tests/bench/peer/scrub.py --bin "$target/release" || missed=1
 chaos-tests/bench/peer/search.py --bin "$target/release" || missed=1
 chaos-tests/bench/peer/archive.py --bin "$target/release" || missed=1

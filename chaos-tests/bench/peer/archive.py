@@ -220,10 +220,6 @@ def history(options: argparse.Namespace, scratch: Path) -> Iterator[str]:
 
 def refill(options: argparse.Namespace, scratch: Path) -> Iterator[str]:
     """One replica gets the same records from its leader, and from the archive after a restore."""
-    def kuorum(*words: str) -> None:
-        address = f"http://127.0.0.1:{cluster.admin_port}"
-        output(cluster.programs / "kuorum", *words, "--admin", address, timeout=300)
-
     def speed(mb: float, start: Callable[[], object], is_done: Callable[[], object]) -> float:
         machine.flush(scratch)
         began = time.monotonic()
@@ -252,10 +248,11 @@ def refill(options: argparse.Namespace, scratch: Path) -> Iterator[str]:
             wait("the chunks", lambda: chunks_mb() > options.mb - CHUNK_MB)
             create_point(cluster)
             mb, newest = chunks_mb(), json.loads(admin(cluster, "GET", "/archive"))["newest_point"]
-            copy = partial(kuorum, "topics", "replicate", topic.name, "--replication-factor", "2")
+            copy = partial(cluster.cli, "topics", "replicate", topic.name,
+                           "--replication-factor", "2")
             copies.append(speed(options.mb, copy, is_copied))
-            kuorum("topics", "restore", topic.name, "--point", newest, "--as", "restored",
-                   "--rehearsal", "--yes")
+            cluster.cli("topics", "restore", topic.name, "--point", newest, "--as", "restored",
+                        "--rehearsal", "--yes")
             refills.append(speed(mb, partial(admin, cluster, "POST", "/archive/copy"), is_refilled))
     print_table(f"One replica gets {options.mb:,} MB", ["", "from its leader", "refill", "ratio"],
                 [["MB/s", spread(copies), spread(refills), ratio(refills, copies)]])

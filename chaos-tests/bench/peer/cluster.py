@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import disk
 import load
@@ -121,6 +122,20 @@ class Kuorum(Cluster):
         with ThreadPoolExecutor(64) as threads:
             threads.map(shutil.rmtree, self.directory.glob(f"broker-*/data/{load.TOPIC_PREFIX}*"))
 
+    def cli(self, *words: object) -> None:
+        output(self.programs / "kuorum", *words, "--admin", f"http://127.0.0.1:{self.admin_port}")
+
+    def reassign(self, plan: Path) -> None:
+        self.cli("reassignments", "run", "--file", plan, "--allow-replication-factor-change")
+
+    def empty_broker(self, broker: int) -> None:
+        self.script("stop", "broker", broker)
+        self.script("wipe", "broker", broker)
+
+    def start_broker(self, broker: int) -> None:
+        self.script("start", "broker", broker)
+        self.find_processes()
+
     def journals(self):
         return list(self.directory.glob("broker-*/data/journal"))
 
@@ -152,6 +167,16 @@ class Kafka(Cluster):
         environment = {"SET": self.SETTINGS,
                        "SECURITY": str(credentials.directory) if credentials else ""}
         super().__init__("kafka", scratch / "kafka", port, command, environment, credentials)
+
+    def reassign(self, plan: Path) -> None:
+        self.script("reassign", plan)
+
+    def empty_broker(self, broker: int) -> None:
+        output(self.command[0], "empty", self.directory, broker)
+
+    def start_broker(self, broker: int) -> None:
+        output(self.command[0], "start", self.directory, broker)
+        self.find_processes()
 
 
 class PausedKafka(Kafka):

@@ -4,12 +4,14 @@
  *     create  [-C key=value]…                           three replicas; returns when all are led
  *     delete
  *     leader                                            prints the id of partition 0's leader
+ *     replicas                                          a line for each partition
  *     allow   -u PRINCIPAL                              everything on topics that begin with TOPIC
  *     burst   -s BYTES -d SECONDS -n RECORDS            as fast as it goes, into an empty topic
  *     stream  -s BYTES -d SECONDS -r RATE -g GAP_MS     at a fixed rate; SIGTERM ends it early
  *             [-k KEYS]                                 gives each record one of so many keys
  *             [-q RECORDS]                              in flight at most; ends on time even if behind
  *             [-e]                                      prints the slowest write of each second
+ *             [-l]                                      prints each write's latency
  *     commit  -s BYTES -d SECONDS -n RECORDS -t COUNT   so many producers commit transactions
  *     read    -d SECONDS                                the whole topic, again and again
  *     await   -n RECORDS                                returns when the topic holds so many
@@ -42,6 +44,7 @@ static struct {
     const char *topic, *principal;
     char *configs[CONFIGS_MAX];
     int partitions, producers, config_count, prints_progress, prints_slowest, waits;
+    int prints_latencies;
     long size, records, keys, in_flight;
     double seconds, rate, gap_ms;
 } asked;
@@ -152,12 +155,24 @@ static void delete(void) {
     await_answer(queue, rd_kafka_DeleteTopics_result_topics);
 }
 
-static void print_leader(void) {
+static const rd_kafka_metadata_topic_t *describe(void) {
     const struct rd_kafka_metadata *metadata;
     await_committed(0);
     check(asked.topic, rd_kafka_metadata(client, 0, topic, &metadata, PATIENCE_S * 1000));
     if (!metadata->topic_cnt || !metadata->topics[0].partition_cnt) die(asked.topic, "not found");
-    printf("%d\n", metadata->topics[0].partitions[0].leader);
+    return metadata->topics;
+}
+
+static void print_leader(void) { printf("%d\n", describe()->partitions[0].leader); }
+
+static void print_replicas(void) {
+    const rd_kafka_metadata_topic_t *described = describe();
+    for (int i = 0; i < described->partition_cnt; i++) {
+        const rd_kafka_metadata_partition_t *it = &described->partitions[i];
+        printf("{\"partition\": %d, \"in_sync\": %d, \"replicas\": [", it->id, it->isr_cnt);
+        for (int n = 0; n < it->replica_cnt; n++) printf("%s%d", n ? ", " : "", it->replicas[n]);
+        puts("]}");
+    }
 }
 
 static void check_error(const char *what, const rd_kafka_error_t *error) {
@@ -201,6 +216,8 @@ static void time_ack(long record) {
     double at = now(), gap = at - seen.last_ack, latency = at - due(record);
     count_latency(latency);
     if (asked.prints_slowest) keep_slowest(latency);
+    if (asked.prints_latencies)
+        printf("{\"due\": %.6f, \"latency_ms\": %.3f}\n", due(record), latency * 1e3);
     double left = seen.start + asked.seconds - at;
     if (left > 0 && left < STEADY_SHARE * asked.seconds) seen.steady_acks++;
     seen.gap_max = fmax(seen.gap_max, gap);
@@ -442,10 +459,11 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     asked.topic = argv[3];
     asked.partitions = atoi(argv[4]);
     optind = 5;
-    for (int option; (option = getopt(argc, argv, "pews:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "pelws:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
         switch (option) {
         case 'p': asked.prints_progress = 1; break;
         case 'e': asked.prints_slowest = 1; break;
+        case 'l': asked.prints_latencies = 1; break;
         case 'w': asked.waits = 1; break;
         case 's': asked.size = atol(optarg); break;
         case 'n': asked.records = atol(optarg); break;
@@ -494,6 +512,7 @@ int main(int argc, char **argv) {
     else if (!strcmp(verb, "create")) create();
     else if (!strcmp(verb, "delete")) delete();
     else if (!strcmp(verb, "leader")) print_leader();
+    else if (!strcmp(verb, "replicas")) print_replicas();
     else if (!strcmp(verb, "allow")) allow();
     else if (!strcmp(verb, "commit")) commit();
     else if (!strcmp(verb, "burst")) burst();

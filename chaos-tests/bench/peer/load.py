@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import tempfile
+from typing import Any
 
 from program import HERE, WORK, Failure, child, output
 from waiting import wait_for
@@ -81,6 +82,9 @@ class Topic:
         """The id of the broker that leads the first partition."""
         return int(output(*self.command("leader", {})))
 
+    def replicas(self) -> list[dict[str, Any]]:
+        return list(map(json.loads, output(*self.command("replicas", {})).splitlines()))
+
     def burst(self, size, seconds, mb, client):
         options = ["-s", size, "-d", seconds, "-n", int(mb * 1e6 / size)]
         command = self.command("burst", PRODUCER | client, *options)
@@ -146,5 +150,7 @@ class Stream:
             raise Failure(f"the load ended with {self.process.returncode}")
         self.lines.seek(0)
         *notes, totals = map(json.loads, self.lines)
+        if writes := [note for note in notes if "due" in note]:
+            totals["writes"] = writes
         return totals | {"gaps": [note for note in notes if "ms" in note],
                          "slowest": [note for note in notes if "slowest_ms" in note]}

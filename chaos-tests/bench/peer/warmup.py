@@ -16,6 +16,7 @@ FALL_MAX = 0.03
 # On busy cores the cost can stay level for minutes while the compilers work through their queue.
 COMPILERS_MAX_PERCENT = 5
 FAILURES_MAX = 3
+TRIALS_FILE = "warm-up.json"
 
 
 def cost_us(trial: Row) -> float:
@@ -32,12 +33,17 @@ def is_warm(trials: Sequence[Row]) -> bool:
     return fall < FALL_MAX and compilers < COMPILERS_MAX_PERCENT
 
 
+def forget(directory: Path) -> None:
+    """Makes the next run warm this Kafka again."""
+    (directory / TRIALS_FILE).unlink(missing_ok=True)
+
+
 def warm(
     directory: Path, cells: Sequence[str], cap_s: float, run: Callable[[str], Row]
 ) -> dict[str, Row]:
     """Returns how far each cell got. The trials are stored in Kafka's directory, so a later run
     on the same processes continues from them."""
-    path = directory / "warm-up.json"
+    path = directory / TRIALS_FILE
     trials: dict[str, list[Row]] = {cell: [] for cell in cells}
     if path.exists():
         trials |= json.loads(path.read_text())
