@@ -172,7 +172,7 @@ class Kafka(Cluster):
         self.script("reassign", plan)
 
     def empty_broker(self, broker: int) -> None:
-        output(self.command[0], "empty", self.directory, broker)
+        self.script("empty", broker)
 
     def start_broker(self, broker: int) -> None:
         output(self.command[0], "start", self.directory, broker)

@@ -17,7 +17,7 @@ CONTROLLERS=(101 102 103)
 NODES=(1 2 3 "${CONTROLLERS[@]}")
 
 die() { echo "kafka.sh: $*" >&2; exit 1; }
-usage() { die "usage: up|single|combined DIRECTORY PORT | pids DIRECTORY | kill|empty|start DIRECTORY 1-3 | reassign DIRECTORY PORT FILE | clean DIRECTORY"; }
+usage() { die "usage: up|single|combined DIRECTORY PORT | pids DIRECTORY | kill|start DIRECTORY 1-3 | empty DIRECTORY PORT 1-3 | reassign DIRECTORY PORT FILE | clean DIRECTORY"; }
 is_single() { [ ${#NODES[@]} = 1 ]; }
 is_combined() { [ ${#NODES[@]} -le 3 ]; }
 is_broker() { [ "$1" -lt 100 ]; }
@@ -154,7 +154,12 @@ end() {
     done
 }
 
-# After SIGKILL, the broker could not register again until its session had expired.
+# Starting Java takes seconds of CPU time, which must not delay the cluster.
+tool() { # class [argument]…
+    nice -n 5 "${java[@]}" -Xmx256m -XX:TieredStopAtLevel=1 "org.apache.kafka.tools.$1" "${@:2}" \
+        --bootstrap-server "$(address 1),$(address 2)" >&2
+}
+
 empty() {
     local pid deadline=$((SECONDS + 120))
     pid=$(running "$1") || die "node $1 does not run"
@@ -163,6 +168,8 @@ empty() {
         [ $SECONDS -lt $deadline ] || die "node $1 is still there 120 s after SIGTERM"
         sleep 0.1
     done
+    # Otherwise it could not register again until its session had expired.
+    tool ClusterTool unregister --id "$1"
     find "$(home "$1")/data" -mindepth 1 ! -name meta.properties -delete
 }
 
@@ -217,12 +224,11 @@ case $1 in
         up ;;
     pids) for node in "${NODES[@]}"; do running "$node" || true; done ;;
     kill) [[ ${3:-} =~ ^[1-3]$ ]] || usage; end "$3" ;;
-    empty) [[ ${3:-} =~ ^[1-3]$ ]] || usage; empty "$3" ;;
+    empty) [[ ${4:-} =~ ^[1-3]$ ]] || usage; port=$3; empty "$4" ;;
     reassign)
         [ $# = 4 ] || usage
-        "${java[@]}" -Xmx256m -XX:TieredStopAtLevel=1 \
-            org.apache.kafka.tools.reassign.ReassignPartitionsCommand \
-            --bootstrap-server "127.0.0.1:$3" --execute --reassignment-json-file "$4" >&2 ;;
+        port=$3
+        tool reassign.ReassignPartitionsCommand --execute --reassignment-json-file "$4" ;;
     start)
         [[ ${3:-} =~ ^[1-3]$ ]] || usage
         ! running "$3" >/dev/null || die "node $3 runs already"
