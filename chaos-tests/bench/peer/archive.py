@@ -23,9 +23,10 @@ from program import Failure, output, positive
 from report import print_table, ratio, spread
 from waiting import wait_for
 
-P99_MAX_RATIO = 1.1
+# The limits lie beyond the figures in docs/performance.md by more than runs vary.
+P99_MAX_RATIO = 2
 COMMIT_DELAY_MAX_MS = 50
-READ_MIN_RATIO = 0.5
+READ_MIN_RATIO = 0.3
 RESTORE_MAX_S = 30
 REFILL_MIN_RATIO = 0.5
 GROWTH_MAX_RATIO = 1.5

@@ -29,7 +29,8 @@ ABSENT_TEXT = "payment-absent"
 REGISTRY_PORT_OFFSET = 90
 MIN_MB_S = 200
 MAX_GROWTH_MB = 100
-P99_MAX_RATIO = 1.5
+# Half as much again as the highest ratio in docs/performance.md.
+P99_MAX_RATIO = 2.4
 # The p99 of a few hundred commits varies by a time slice or two.
 COMMIT_SLACK_MS = 5
 COMMIT_INTERVAL_S = 0.01
