@@ -10,7 +10,7 @@ unset KUORUM_PROFILE
 mkdir -p "$work"
 
 if cc -E -x c - <<<'#include <librdkafka/rdkafka.h>' >/dev/null 2>&1; then
-    cc -O2 -Wall -Wextra -o "$work/librdkafka-load" chaos-tests/bench/librdkafka-load.c -lrdkafka
+    cc -O2 -Wall -Wextra -o "$work/librdkafka-load" chaos-tests/bench/peer/load.c -lrdkafka -lpthread -lm
     set -- --librdkafka "$work/librdkafka-load" "$@"
 else
     echo "bench-client: librdkafka-dev or a C compiler is missing: the comparison is skipped" >&2

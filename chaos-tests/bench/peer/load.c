@@ -16,8 +16,10 @@
  *     read    -d SECONDS                                the whole topic, again and again
  *     await   -n RECORDS                                returns when the topic holds so many
  *     follow  -d SECONDS                                reads new records, and times their age
+ *     produce -s BYTES -n RECORDS                       as `bench client produce`, with its output
+ *     consume -s BYTES -n RECORDS                       as `bench client consume`, with its output
  *
- * The result is the last line, in JSON. Before it, a stream prints a line for each gap.
+ * Any other result is the last line, in JSON. Before it, a stream prints a line for each gap.
  * With -p, any verb also prints its count of records ten times a second.
  * With -w, a verb that writes stops itself once it is connected, and begins on SIGCONT.
  * Law: latency counts from when a record was due, so a stall cannot hide by slowing the sender. */
@@ -340,11 +342,9 @@ static void stream(void) {
 static pthread_barrier_t all_producers;
 static pthread_mutex_t counting = PTHREAD_MUTEX_INITIALIZER;
 
-/* Without a callback to wake it, a commit would poll for its records every 10 ms. */
-static void delivered_in_transaction(rd_kafka_t *from, const rd_kafka_message_t *message,
-                                     void *opaque) {
+static void require_delivery(rd_kafka_t *from, const rd_kafka_message_t *message, void *opaque) {
     (void)from, (void)opaque;
-    check("write in a transaction", message->err);
+    check("write", message->err);
 }
 
 /* Returns how long the commit took, which includes sending the records. */
@@ -391,7 +391,8 @@ static void commit(void) {
         snprintf(id, sizeof id, "bench-%d", i);
         rd_kafka_conf_t *conf = rd_kafka_conf_dup(rd_kafka_conf(client));
         set(conf, "transactional.id", id);
-        rd_kafka_conf_set_dr_msg_cb(conf, delivered_in_transaction);
+        /* Without a callback to wake it, a commit would poll for its records every 10 ms. */
+        rd_kafka_conf_set_dr_msg_cb(conf, require_delivery);
         rd_kafka_t *producer = rd_kafka_new(RD_KAFKA_PRODUCER, conf, why, sizeof why);
         if (!producer) die("producer", why);
         if (pthread_create(&threads[i], NULL, run_producer, producer)) die("producer", "no thread");
@@ -412,14 +413,18 @@ static void consumed(rd_kafka_message_t *message, void *opaque) {
 }
 
 /* Without a group, which would make the cluster create its offsets topic meanwhile. */
+static void start_reading(rd_kafka_queue_t *queue, int64_t offset) {
+    for (int i = 0; i < asked.partitions; i++)
+        if (rd_kafka_consume_start_queue(topic, i, offset, queue))
+            check("read", rd_kafka_last_error());
+}
+
 static void read_all(void) {
     long records = await_committed(1);
     rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
     seen.start = now();
     for (long wanted = records; now() < seen.start + asked.seconds; wanted += records) {
-        for (int i = 0; i < asked.partitions; i++)
-            if (rd_kafka_consume_start_queue(topic, i, 0, queue))
-                check("read", rd_kafka_last_error());
+        start_reading(queue, 0);
         for (double end = now() + PATIENCE_S; seen.records < wanted;) {
             long before = seen.records;
             rd_kafka_consume_callback_queue(queue, 100, consumed, NULL);
@@ -440,14 +445,86 @@ static void followed(rd_kafka_message_t *message, void *opaque) {
 static void follow(void) {
     await_committed(0);
     rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
-    for (int i = 0; i < asked.partitions; i++)
-        if (rd_kafka_consume_start_queue(topic, i, RD_KAFKA_OFFSET_END, queue))
-            check("follow", rd_kafka_last_error());
+    start_reading(queue, RD_KAFKA_OFFSET_END);
     for (seen.start = now(); now() < seen.start + asked.seconds;)
         rd_kafka_consume_callback_queue(queue, 100, followed, NULL);
     print_totals();
     print_latencies();
     puts("}");
+}
+
+/* --- the client's own cost, with the loads of ../src/client/load.rs --- */
+
+enum { POLL_RECORDS = 500 };
+
+static long peak_kib(void) {
+    char line[256];
+    long kib = 0;
+    FILE *status = fopen("/proc/self/status", "r");
+    if (!status) die("/proc/self/status", "cannot be read");
+    while (fgets(line, sizeof line, status)) sscanf(line, "VmHWM: %ld", &kib);
+    fclose(status);
+    return kib;
+}
+
+static void print_cost(double began) {
+    printf("%.9f %.9f %ld\n", now() - began, seconds_of(CLOCK_PROCESS_CPUTIME_ID), peak_kib());
+}
+
+/* With copies, because the Rust producer also keeps nothing of the caller's. */
+static void send_copies(char *value, long count) {
+    for (long n = 0; n < count; n++) {
+        while (rd_kafka_produce(topic, n % asked.partitions, RD_KAFKA_MSG_F_COPY, value, asked.size,
+                                NULL, 0, NULL)) {
+            rd_kafka_resp_err_t error = rd_kafka_last_error();
+            if (error != RD_KAFKA_RESP_ERR__QUEUE_FULL) check("produce", error);
+            rd_kafka_poll(client, 10);
+        }
+        if (n % POLL_RECORDS == 0) rd_kafka_poll(client, 0);
+    }
+    check("flush", rd_kafka_flush(client, PATIENCE_S * 1000));
+}
+
+static void produce(void) {
+    char *value = malloc(asked.size + 1);
+    if (!value) die("payloads", "out of memory");
+    memset(value, 'x', asked.size);
+    send_copies(value, asked.partitions);
+    double began = now();
+    send_copies(value, asked.records);
+    print_cost(began);
+}
+
+static void take_records(rd_kafka_queue_t *queue, long left) {
+    rd_kafka_message_t *batch[POLL_RECORDS];
+    while (left > 0) {
+        size_t wanted = left < POLL_RECORDS ? left : POLL_RECORDS;
+        ssize_t count = rd_kafka_consume_batch_queue(queue, PATIENCE_S * 1000, batch, wanted);
+        if (count <= 0) die("consume", "no record came in time");
+        for (ssize_t at = 0; at < count; at++) {
+            check("consume", batch[at]->err);
+            if ((long)batch[at]->len != asked.size) die("consume", "a record has the wrong size");
+            rd_kafka_message_destroy(batch[at]);
+        }
+        left -= count;
+    }
+}
+
+static void consume(void) {
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    start_reading(queue, 0);
+    take_records(queue, 1);
+    double began = now();
+    take_records(queue, asked.records - 1);
+    print_cost(began);
+}
+
+/* Older versions stop fetching for up to a second when their queue is full. A queue that never
+ * fills keeps that sleep out of the comparison, at a cost in memory. */
+static void avoid_fetch_backoff(rd_kafka_conf_t *conf) {
+    if (!rd_kafka_conf_set(conf, "fetch.queue.backoff.ms", "1", why, sizeof why)) return;
+    set(conf, "queued.min.messages", "10000000");
+    set(conf, "queued.max.messages.kbytes", "2097151");
 }
 
 /* --- the command line --- */
@@ -497,8 +574,10 @@ int main(int argc, char **argv) {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     rd_kafka_conf_t *conf = parse(argc, argv);
     const char *verb = argv[1];
-    int reads = !strcmp(verb, "read") || !strcmp(verb, "follow");
-    if (!reads) rd_kafka_conf_set_dr_msg_cb(conf, delivered);
+    int produces = !strcmp(verb, "produce"), consumes = !strcmp(verb, "consume");
+    int reads = consumes || !strcmp(verb, "read") || !strcmp(verb, "follow");
+    if (!reads) rd_kafka_conf_set_dr_msg_cb(conf, produces ? require_delivery : delivered);
+    if (consumes) avoid_fetch_backoff(conf);
     client = rd_kafka_new(reads ? RD_KAFKA_CONSUMER : RD_KAFKA_PRODUCER, conf, why, sizeof why);
     if (!client) die("client", why);
     topic = rd_kafka_topic_new(client, asked.topic, NULL);
@@ -517,6 +596,8 @@ int main(int argc, char **argv) {
     else if (!strcmp(verb, "commit")) commit();
     else if (!strcmp(verb, "burst")) burst();
     else if (!strcmp(verb, "stream")) stream();
+    else if (produces) produce();
+    else if (consumes) consume();
     else die(verb, "no such verb");
     /* Taking the client down in order would only cost time. */
     fflush(stdout);

@@ -26,7 +26,7 @@ pub struct Compare {
     bootstrap: String,
     #[arg(long, env = "KUORUM_ADMIN")]
     admin: String,
-    /// The program built from librdkafka-load.c.
+    /// The program built from peer/load.c.
     #[arg(long)]
     librdkafka: Option<PathBuf>,
     /// A new folder for the dedup stores.
@@ -48,8 +48,7 @@ pub struct Compare {
 /// A load program, with the settings that the two clients name differently.
 struct Client {
     program: PathBuf,
-    /// What precedes the verb on the program's command line.
-    subcommand: &'static str,
+    is_librdkafka: bool,
     producer: String,
     consumer: &'static str,
 }
@@ -64,13 +63,13 @@ impl Compare {
     pub async fn run(self) -> Result<ExitCode> {
         let mut clients = vec![Client {
             program: current_exe()?,
-            subcommand: "client",
+            is_librdkafka: false,
             producer: format!("buffer.memory={}", BUFFER_MIB << 20),
             consumer: "fetch.max.wait.ms=10",
         }];
         clients.extend(self.librdkafka.clone().map(|program| Client {
             program,
-            subcommand: "",
+            is_librdkafka: true,
             producer: format!(
                 "queue.buffering.max.kbytes={} queue.buffering.max.messages=10000000 \
                  socket.nagle.disable=true",
@@ -161,10 +160,14 @@ impl Compare {
                 client.producer, self.batch_size
             ),
         };
-        let line = format!(
-            "{} {verb} {topic} {PARTITIONS} {records} {size} {settings} bootstrap.servers={}",
-            client.subcommand, self.bootstrap
-        );
+        let bootstrap = &self.bootstrap;
+        let line = if client.is_librdkafka {
+            let settings = Vec::from_iter(settings.split_whitespace()).join(" -X ");
+            format!("{verb} {bootstrap} {topic} {PARTITIONS} -n {records} -s {size} -X {settings}")
+        } else {
+            let settings = format!("{settings} bootstrap.servers={bootstrap}");
+            format!("client {verb} {topic} {PARTITIONS} {records} {size} {settings}")
+        };
         let printed = output(&client.program, &line)?;
         let numbers: Result<Vec<f64>, _> = printed.split_whitespace().map(str::parse).collect();
         let Ok([seconds, cpu, peak_kib]) = numbers.as_deref() else {

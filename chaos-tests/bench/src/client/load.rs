@@ -1,5 +1,5 @@
 //! One load on our client, in a process of its own so that CPU time and memory are the client's.
-//! `librdkafka-load.c` takes the same arguments. Both print seconds, CPU seconds and peak KiB.
+//! `peer/load.c` has the same loads. Both print seconds, CPU seconds and peak KiB.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
