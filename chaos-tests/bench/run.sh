@@ -20,13 +20,6 @@ has_librdkafka() { gcc -E -x c - <<<'#include <librdkafka/rdkafka.h>' >/dev/null
 if ! has_librdkafka && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     apt-get update -qq && apt-get install -y -qq librdkafka-dev >/dev/null
 fi
-if has_librdkafka; then
-    gcc -O2 -o "$work/cluster-load" chaos-tests/bench/peer/load.c -lrdkafka -lpthread -lm
-    export BENCH_LOAD=$work/cluster-load
-else
-    echo "bench: librdkafka-dev is not installed: the rows that need its producer are left out" >&2
-    missed=1
-fi
 
 cargo bench --locked -q -p kuorum-protocol --bench batch -- --quick --quiet
 cargo bench --locked -q -p kuorum-storage --bench log -- --quick --quiet

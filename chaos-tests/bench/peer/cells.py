@@ -16,6 +16,7 @@ PARTITIONS = 12
 FIRST_CHECKPOINT_S = 8
 LIMITED_DISK = Disk(sync_ms=2, operations_s=3000)
 SLOW_DISK = Disk(sync_ms=40)
+CLIENT_TLS_ONLY = "listener.security.protocol.map=CLIENT:SASL_SSL,ADMIN:SASL_SSL,HTTP:SASL_SSL"
 
 
 @dataclass
@@ -69,6 +70,7 @@ def throughput(parts):
     if compiling := row["compilers_cpu_s"]:
         row["compilers_percent"] = 100 * compiling / (compiling + row["server_cpu_s"])
     return row | {"mb_s": row["mb"] / row["seconds"],
+                  "records_s": row["records"] / row["seconds"],
                   "mb_per_cpu": row["mb"] / row["server_cpu_s"],
                   "mb_per_machine_cpu": row["mb"] / row["machine_cpu_s"]}
 
@@ -77,12 +79,16 @@ class Cell:
     durabilities = ("page.cache", "flushed")
     # An emulated disk for each broker. Kafka does not sync, so it skips such cells.
     disk = None
+    # Settings of Kuorum's nodes. Kafka skips such cells too.
+    settings = ""
 
 
 @dataclass
 class Write(Cell):
     size: int
     client: dict = field(default_factory=dict)
+    partitions: int = PARTITIONS
+    settings: str = ""
 
     def run(self, meter, durability, seconds, mb):
         bursts = []
@@ -93,7 +99,7 @@ class Write(Cell):
     def burst(self, meter, durability, seconds, mb):
         machine.flush(meter.cluster.directory)
         machine.warm_memory(mb)
-        with Topic(meter.cluster, PARTITIONS, durability) as topic:
+        with Topic(meter.cluster, self.partitions, durability) as topic:
             return meter.measure(lambda: topic.burst(self.size, seconds, mb, self.client))
 
 
@@ -154,10 +160,11 @@ class Keyed(Cell):
 @dataclass
 class Transactions(Cell):
     producers: int
+    options: tuple[str, ...] = ()
 
     def run(self, meter, durability, seconds, _mb):
         with Topic(meter.cluster, PARTITIONS, durability) as topic:
-            with topic.transactions(self.producers, seconds) as producers:
+            with topic.transactions(self.producers, seconds, self.options) as producers:
                 row = meter.measure(producers.result)
         return row | {"commits_s": row["records"] / row["seconds"],
                       "commits_per_cpu": row["records"] / row["server_cpu_s"]}
@@ -211,6 +218,7 @@ class Idle(Cell):
 
 CELLS = {
     "write-100": Write(100),
+    "write-100-single": Write(100, partitions=1),
     "write-1k": Write(1024),
     "write-10k": Write(10240),
     "requests-16k": Write(1024, {"batch.size": 16384, "queue.buffering.max.kbytes": 16384}),
@@ -219,6 +227,8 @@ CELLS = {
     "closed-read": Read({"segment.bytes": 8 << 20}),
     "latency": Keyed(1000, PARTITIONS),
     "latency-5ms": Keyed(1000, PARTITIONS, client={"linger.ms": 5}),
+    # One write more or less is a large share of so few.
+    "latency-single": Keyed(50, 1, tolerance=0.1),
     "keyed-1000-100": Keyed(1000, 100),
     "keyed-8000-100": Keyed(8000, 100),
     "keyed-4000-1000": Keyed(4000, 1000, rest_s=FIRST_CHECKPOINT_S),
@@ -233,10 +243,13 @@ CELLS = {
     "syscalls": SystemCalls(),
     "txn-1": Transactions(1),
     "txn-10": Transactions(10),
+    "batches-1": Transactions(1, ("-b",)),
+    "batches-10": Transactions(10, ("-b",)),
     "idle": Idle(),
 }
 SECURED = {f"secured-{name}": CELLS[name]
            for name in ("write-1k", "read", "latency", "latency-5ms")}
+SECURED["client-tls-write-1k"] = Write(1024, settings=CLIENT_TLS_ONLY)
 CELLS |= SECURED
 
 

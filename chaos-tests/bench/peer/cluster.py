@@ -214,6 +214,22 @@ class PausedKafka(Kafka):
                 self.pause()
 
 
+class Peer(PausedKafka):
+    """Is started by another program than kafka.sh. Its timeouts are unknown, so it never pauses."""
+
+    def __init__(self, scratch: Path, port: int, starter: str) -> None:
+        super().__init__(scratch, port)
+        self.command[0] = starter
+
+    def pids_of(self, role: str) -> list[int]:
+        """The program does not name roles, so all processes count as brokers."""
+        pids = output(self.command[0], "pids", self.directory).split()
+        return list(map(int, pids)) if role == "broker" else []
+
+    def pause(self) -> None:
+        pass
+
+
 class KeptKafka(PausedKafka):
     """Outlives the run. The next run with the same directory uses the same processes."""
 

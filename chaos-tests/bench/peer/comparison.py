@@ -17,7 +17,7 @@ import report
 import targets
 import warmup
 from cells import CELLS, PARTITIONS, SECURED, Meter, warmed_by
-from cluster import KeptKafka, Kuorum, PausedKafka
+from cluster import KeptKafka, Kuorum, PausedKafka, Peer
 from program import FAILURES, Failure, count, positive, say
 from security import Credentials
 
@@ -55,6 +55,8 @@ def parse():
     add("--warm", type=count, default=3600, help="the most seconds that each Kafka is warmed")
     add("--keep-kafka", type=Path, metavar="DIRECTORY",
         help="use the unsecured Kafka there, or start one, and leave it paused for the next run")
+    add("--peer", metavar="PROGRAM",
+        help="starts the unsecured Kafka, with the verbs up, pids and clean of kafka.sh")
     add("--idle-partitions", type=count, default=0, help="beside the load, three replicas each")
     add("--drain", action="store_true", help="count CPU until all is on the disk")
     add("--out", type=Path, default=program.WORK / "peer.jsonl", help="a line per measurement")
@@ -80,8 +82,9 @@ def add_idle_partitions(cluster, total):
 @contextlib.contextmanager
 def new_kuorum(name, cell, options, scratch):
     """Kuorum starts quickly and needs no warm-up, so each trial has a cluster of its own."""
-    how = {"kuorum": (options.port, options.bin, options.set),
-           "before": (options.port + 100, options.before, "")}[name]
+    settings = CELLS[cell].settings
+    how = {"kuorum": (options.port, options.bin, f"{settings} {options.set}"),
+           "before": (options.port + 100, options.before, settings)}[name]
     with Kuorum(name, scratch, *how, cell in SECURED, bool(CELLS[cell].disk)) as cluster:
         try:
             cluster.start_journals()
@@ -100,6 +103,8 @@ def new_kuorum(name, cell, options, scratch):
 def new_kafka(secured, options, scratch):
     if options.keep_kafka and not secured:
         return KeptKafka(options.keep_kafka.resolve(), options.port + 200)
+    if options.peer and Path(options.peer).resolve() != program.HERE / "kafka.sh" and not secured:
+        return Peer(scratch, options.port + 200, options.peer)
     credentials = Credentials(options.bin, scratch / "kafka-security") if secured else None
     return PausedKafka(scratch, options.port + 200, credentials)
 
@@ -119,7 +124,8 @@ def trial(turn, cell, durability, options):
 
 def limits(options, scratch):
     for names, measure in ((report.LIMITS, machine.limit),
-                           (report.SMALL_LIMITS, machine.small_write_limit)):
+                           (report.SMALL_LIMITS, machine.small_write_limit),
+                           (report.WAIT_LIMITS, machine.wait_limit)):
         for name in names:
             try:
                 row = measure(options.bin, scratch, name)
@@ -133,7 +139,8 @@ def sitting(secured, options, scratch, note):
     cells = [name for name in options.cells if name in CELLS and (name in SECURED) == secured]
     names = [name for name in CONTENDERS
              if name in options.clusters or (name == "before" and options.before)]
-    loads = list(dict.fromkeys(warmed_by(cell) for cell in cells if not CELLS[cell].disk))
+    loads = list(dict.fromkeys(warmed_by(cell) for cell in cells
+                               if not (CELLS[cell].disk or CELLS[cell].settings)))
     warmth = {}
 
     def on_kafka(cell):

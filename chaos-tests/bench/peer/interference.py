@@ -342,6 +342,7 @@ def parse() -> argparse.Namespace:
     add("--warm", type=program.count, default=900, help="the most seconds that Kafka is warmed")
     add("--keep-kafka", type=Path, metavar="DIRECTORY",
         help="as --kafka: use the one there, or start one, and leave it paused for the next run")
+    parser.set_defaults(peer=None)
     options = parser.parse_args()
     options.kafka |= bool(options.keep_kafka)
     return options

@@ -13,6 +13,7 @@
  *             [-e]                                      prints the slowest write of each second
  *             [-l]                                      prints each write's latency
  *     commit  -s BYTES -d SECONDS -n RECORDS -t COUNT   so many producers commit transactions
+ *             [-b]                                      the same batches without transactions
  *     read    -d SECONDS                                the whole topic, again and again
  *     await   -n RECORDS                                returns when the topic holds so many
  *     follow  -d SECONDS                                reads new records, and times their age
@@ -46,7 +47,7 @@ static struct {
     const char *topic, *principal;
     char *configs[CONFIGS_MAX];
     int partitions, producers, config_count, prints_progress, prints_slowest, waits;
-    int prints_latencies;
+    int prints_latencies, batches_only;
     long size, records, keys, in_flight;
     double seconds, rate, gap_ms;
 } asked;
@@ -349,12 +350,13 @@ static void require_delivery(rd_kafka_t *from, const rd_kafka_message_t *message
 
 /* Returns how long the commit took, which includes sending the records. */
 static double transact(rd_kafka_t *producer, rd_kafka_topic_t *to, int partition, char *payload) {
-    check_error("begin", rd_kafka_begin_transaction(producer));
+    if (!asked.batches_only) check_error("begin", rd_kafka_begin_transaction(producer));
     for (long i = 0; i < asked.records; i++)
         if (rd_kafka_produce(to, partition, 0, payload, asked.size, NULL, 0, NULL))
             check("produce", rd_kafka_last_error());
     double began = now();
-    check_error("commit", rd_kafka_commit_transaction(producer, -1));
+    if (asked.batches_only) check("flush", rd_kafka_flush(producer, PATIENCE_S * 1000));
+    else check_error("commit", rd_kafka_commit_transaction(producer, -1));
     return now() - began;
 }
 
@@ -364,7 +366,8 @@ static void *run_producer(void *producer) {
     char *payload = calloc(asked.size + 1, 1);
     if (!payload) die("payloads", "out of memory");
     check(asked.topic, rd_kafka_metadata(producer, 0, to, &metadata, PATIENCE_S * 1000));
-    check_error("init", rd_kafka_init_transactions(producer, PATIENCE_S * 1000));
+    if (!asked.batches_only)
+        check_error("init", rd_kafka_init_transactions(producer, PATIENCE_S * 1000));
     /* A partition's first transaction creates files, so it is not timed. */
     for (int i = 0; i < asked.partitions; i++) transact(producer, to, i, payload);
     if (pthread_barrier_wait(&all_producers) == PTHREAD_BARRIER_SERIAL_THREAD) start_clock();
@@ -390,7 +393,8 @@ static void commit(void) {
         char id[32];
         snprintf(id, sizeof id, "bench-%d", i);
         rd_kafka_conf_t *conf = rd_kafka_conf_dup(rd_kafka_conf(client));
-        set(conf, "transactional.id", id);
+        if (asked.batches_only) set(conf, "enable.idempotence", "true");
+        else set(conf, "transactional.id", id);
         /* Without a callback to wake it, a commit would poll for its records every 10 ms. */
         rd_kafka_conf_set_dr_msg_cb(conf, require_delivery);
         rd_kafka_t *producer = rd_kafka_new(RD_KAFKA_PRODUCER, conf, why, sizeof why);
@@ -536,8 +540,9 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     asked.topic = argv[3];
     asked.partitions = atoi(argv[4]);
     optind = 5;
-    for (int option; (option = getopt(argc, argv, "pelws:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "bpelws:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
         switch (option) {
+        case 'b': asked.batches_only = 1; break;
         case 'p': asked.prints_progress = 1; break;
         case 'e': asked.prints_slowest = 1; break;
         case 'l': asked.prints_latencies = 1; break;

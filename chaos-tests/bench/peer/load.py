@@ -59,7 +59,8 @@ class Topic:
         # A cluster may outlive this run.
         self.name = f"{TOPIC_PREFIX}{os.getpid()}x{next(self.numbers)}"
         configs = {"min.insync.replicas": 2} | cluster.durabilities[durability] | (configs or {})
-        output(*self.command("create", {}, *flags("-C", configs)))
+        # A peer that creates topics on demand would otherwise do so first.
+        output(*self.command("create", {"allow.auto.create.topics": "false"}, *flags("-C", configs)))
 
     def __enter__(self):
         return self
@@ -111,9 +112,9 @@ class Topic:
         options = ["-k", 1_000_000, "-q", in_flight]
         return self.stream(rate or 1e9, seconds, client=client, options=options, paused=True)
 
-    def transactions(self, producers, seconds):
+    def transactions(self, producers, seconds, options=()):
         """Ten records of 100 bytes in each. The load is paused."""
-        options = ["-s", 100, "-n", 10, "-t", producers, "-d", seconds]
+        options = ["-s", 100, "-n", 10, "-t", producers, "-d", seconds, *options]
         return background(self.command("commit", PRODUCER, *options), seconds, paused=True)
 
 

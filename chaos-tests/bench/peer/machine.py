@@ -106,6 +106,13 @@ def small_write_limit(programs, scratch, name):
     return {figure: float(line.split()[1]) for figure, line in zip(figures, lines, strict=True)}
 
 
+def wait_limit(programs: Path, scratch: Path, name: str) -> dict[str, float]:
+    """The median time of one bare sync or round trip, at 50 a second."""
+    flush(scratch)
+    with tempfile.TemporaryDirectory(dir=scratch) as directory:
+        return {"p50_ms": float(output(programs / "bench", "limits", directory, name).split()[1])}
+
+
 def flush(directory):
     """Waits until the file system has written all that it owes."""
     output("sync", "--file-system", directory)

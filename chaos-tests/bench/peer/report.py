@@ -9,13 +9,14 @@ LIMITS = {"append-hop": "bare copying", "flushed-append": "flushed append",
           "replication": "bare replication", "flushed-replication": "bare replication, flushed"}
 SMALL_LIMITS = {"small-write": "bare replication",
                 "flushed-small-write": "bare replication, flushed"}
+WAIT_LIMITS = {"fdatasync": "one sync", "round-trip": "one round trip"}
 FIGURES = {
     "mb_s": "MB/s",
     "mb_per_cpu": "MB per CPU-second of the six servers",
     "mb_per_machine_cpu": "MB per CPU-second of the whole machine, without the load program",
     "trail_s": "Seconds that followers trail the last acknowledgement",
     "records_per_cpu": "Records per CPU-second of the six servers",
-    "records_s": "Records acknowledged per second",
+    "records_s": "Records per second",
     "commits_s": "Transactions/s",
     "commits_per_cpu": "Transactions per CPU-second of the six servers",
     "p50_ms": "Median latency of a write or a commit, ms",
@@ -86,8 +87,10 @@ def compared(samples):
 
 
 def limit_of(rows, figure, cell, durability):
-    if cell.endswith("read") or cell.startswith("secured-"):
+    if cell.endswith("read") or cell.startswith(("secured-", "client-tls-")):
         return []
+    if (cell, durability) == ("latency-single", "flushed"):
+        return list(map(sum, zip(*(values(rows, figure, cell=name) for name in WAIT_LIMITS))))
     if figure in SMALL_FIGURES:
         bare = "flushed-small-write" if durability == "flushed" else "small-write"
         return values(rows, figure, cell=bare) if cell == "latency" else []
@@ -186,5 +189,5 @@ def print_comparison(rows, names):
         for cell, label in LIMITS.items() if values(rows, "mb_per_cpu", cell=cell)])
     print_table("The machine's limits for one small write", ["", *SMALL_FIGURES.values()], [
         [label, *(spread(values(rows, figure, cell=cell)) for figure in SMALL_FIGURES)]
-        for cell, label in SMALL_LIMITS.items() if values(rows, "cell", cell=cell)])
+        for cell, label in (SMALL_LIMITS | WAIT_LIMITS).items() if values(rows, "cell", cell=cell)])
     print_summary(rows, names)

@@ -22,13 +22,14 @@ class Target:
     # The figure is divided by that of another cell, or of another cluster.
     per_cell: str | None = None
     per_cluster: str | None = None
+    durability: str = "flushed"
 
     def value(self, rows: Rows, cluster: str) -> float | str:
         """Returns the figure, or what to print in its place."""
-        sides = [report.trials(rows, cluster, self.cell, "flushed")]
+        sides = [report.trials(rows, cluster, self.cell, self.durability)]
         if self.per_cell or self.per_cluster:
             other = self.per_cluster or cluster, self.per_cell or self.cell
-            sides.append(report.trials(rows, *other, "flushed"))
+            sides.append(report.trials(rows, *other, self.durability))
         samples = [report.values(side, self.figure) for side in sides]
         if not all(samples) or cluster == self.per_cluster:
             return "–"
@@ -43,8 +44,9 @@ class Target:
     def verdict(self, rows: Rows) -> str:
         value = self.value(rows, "kuorum")
         if isinstance(value, str):
-            ours, before = (report.is_saturated(report.trials(rows, name, self.cell, "flushed"))
-                            for name in ("kuorum", "before"))
+            ours, before = (
+                report.is_saturated(report.trials(rows, name, self.cell, self.durability))
+                for name in ("kuorum", "before"))
             if value == "saturated":
                 return "REGRESSED" if ours and not before else "not comparable"
             return "not measured"
@@ -76,6 +78,10 @@ TARGETS = (
            aim=0.95, limit=0.75, per_cluster="before"),
     Target("Transactions/s, ten producers ÷ before", "txn-10", "commits_s",
            aim=0.95, limit=0.75, per_cluster="before"),
+    *(Target(f"Transactions{unit}, {producers} ÷ Kafka", cell, figure,
+             aim=aim, limit=aim / 2, per_cluster="kafka")
+      for cell, producers in (("txn-1", "one producer"), ("txn-10", "ten producers"))
+      for unit, figure, aim in (("/s", "commits_s", 1), (" per CPU-second", "commits_per_cpu", 2))),
     Target("Seconds to replay a full journal", "replay", "replay_s", aim=2, limit=4, at_most=True),
     Target("Syncs per write, 200 writes/s over 1,000 partitions", "syncs", "syncs_per_write",
            aim=4, limit=5, at_most=True),
@@ -85,13 +91,22 @@ TARGETS = (
            aim=2, limit=2.5, at_most=True, per_cell="slow-1"),
 )
 CELLS = [cell for target in TARGETS for cell in (target.cell, target.per_cell) if cell]
+# `bench security` runs their cells.
+TLS_TARGETS = (
+    Target("Writes per CPU-second, client TLS ÷ plaintext", "client-tls-write-1k", "mb_per_cpu",
+           aim=0.75, limit=0.58, per_cell="write-1k"),
+    Target("Writes per CPU-second, node TLS too ÷ plaintext", "secured-write-1k", "mb_per_cpu",
+           aim=0.6, limit=0.4, per_cell="write-1k"),
+    Target("Reads per CPU-second, TLS ÷ plaintext", "secured-read", "mb_per_cpu",
+           aim=0.33, limit=0.24, per_cell="read", durability="page.cache"),
+)
 
 
 def check(rows: Rows) -> list[str]:
     """Prints the targets whose cells were run. Returns the regressions."""
     lines = []
-    for target in TARGETS:
-        if report.trials(rows, "kuorum", target.cell, "flushed"):
+    for target in (*TARGETS, *TLS_TARGETS):
+        if report.trials(rows, "kuorum", target.cell, target.durability):
             values = [target.value(rows, name) for name in ("kuorum", "before")]
             shown = [value if isinstance(value, str) else report.number(value) for value in values]
             sign = "≤" if target.at_most else "≥"

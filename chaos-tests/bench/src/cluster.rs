@@ -1,8 +1,7 @@
-//! End-to-end throughput and latency of three nodes, each beside this machine's limit from the same
-//! run. `BENCH_LOAD` names the compiled `peer/load.c`; without it, the rows that need it are omitted.
+//! Three nodes end to end: starting, creating topics, restarting and failing over. Then the cells
+//! for throughput and latency, each beside this machine's limit from the same run.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -13,17 +12,19 @@ use kuorum_protocol::messages::create_topics::{CreatableTopic, CreateTopicsReque
 use kuorum_protocol::messages::metadata::MetadataRequest;
 use kuorum_transport::Connection;
 
+use crate::cells;
+use crate::client::Load;
+
 const PORT_BASE: u16 = 28_092;
-const KIB: usize = 1024;
+const PARTITIONS: usize = 12;
 /// The topic whose records no acknowledgement waits for on a disk.
 const CACHED: &str = "bench-cache";
-/// The topic with one partition. The others have twelve.
-const SINGLE: &str = "bench-one";
+const FLUSHED: &str = "bench-flushed";
+const CELLS: &str = "write-1k,write-100,write-100-single,latency-single,limits";
 
 #[tokio::main]
 pub async fn run(folder: &Path) -> Result<()> {
     let binaries = LocalCluster::built_binaries()?;
-    let mut machine = Machine::new(folder.join("limits"))?;
 
     let cluster = LocalCluster::at(folder.join("cluster"), PORT_BASE, &binaries).for_test();
     cluster.clean()?;
@@ -44,84 +45,9 @@ pub async fn run(folder: &Path) -> Result<()> {
     cluster.clean()?;
     cluster.up("")?;
     let admin = Admin::new(cluster.admin()?)?;
-    let bootstrap = cluster.bootstrap()?;
-    if let Ok(program) = std::env::var("BENCH_LOAD") {
-        for (name, partitions, durability) in [
-            (CACHED, 12, "page.cache"),
-            ("bench-flushed", 12, "flushed"),
-            (SINGLE, 1, "flushed"),
-        ] {
-            admin
-                .create_topic(
-                    name,
-                    partitions,
-                    &[
-                        ("acks.durability", durability),
-                        ("min.insync.replicas", "2"),
-                    ],
-                )
-                .await?;
-        }
-        let load = Load { program, bootstrap };
-        for (topic, limit, what, size, count) in [
-            (
-                CACHED,
-                "append-hop",
-                "page.cache, 12 partitions",
-                KIB,
-                250_000,
-            ),
-            (
-                "bench-flushed",
-                "flushed-append",
-                "flushed, 12 partitions",
-                KIB,
-                250_000,
-            ),
-            (
-                "bench-flushed",
-                "flushed-append",
-                "flushed, 12 partitions",
-                100,
-                1_000_000,
-            ),
-            (
-                SINGLE,
-                "flushed-append",
-                "flushed, 1 partition",
-                100,
-                1_000_000,
-            ),
-        ] {
-            let (Throughput { records, megabytes }, most) =
-                beside(&mut machine, limit, || load.run(topic, size, count))?;
-            let (size, value) = match size {
-                KIB => ("1 KiB", format!("{megabytes:.0} MiB/s")),
-                _ => ("100 B", format!("{records:.0} records/s")),
-            };
-            row(
-                &format!("acks=all, {what}, {size}"),
-                &value,
-                &format!(
-                    "{:.0} % of {limit}, {most:.0} MiB/s",
-                    megabytes * 100.0 / most
-                ),
-            );
-        }
-        let floor = ["fdatasync", "round-trip"];
-        let before = machine.limit(&floor)?;
-        let median = load.latency(SINGLE)?;
-        let least = (before + machine.limit(&floor)?) / 2.0;
-        row(
-            "acks=all, flushed, 50 records/s: median",
-            &format!("{median:.3} ms"),
-            &format!(
-                "{:.1} × (fdatasync + round-trip, {least:.3} ms)",
-                median / least
-            ),
-        );
-        restart(&cluster, &admin, "bench-flushed").await?;
-    }
+    fill(&cluster, &admin, CACHED, "page.cache").await?;
+    fill(&cluster, &admin, FLUSHED, "flushed").await?;
+    restart(&cluster, &admin, FLUSHED).await?;
 
     drop(cluster);
 
@@ -145,29 +71,35 @@ pub async fn run(folder: &Path) -> Result<()> {
         &seconds(times[times.len() / 2]),
         "",
     );
+    drop(cluster);
+
+    let mut rates = cells::command(CELLS, &folder.join("cluster.jsonl"), PORT_BASE)?;
+    if !cells::run(rates.arg("--seconds=2"))? {
+        bail!("a trial of throughput or latency failed");
+    }
     Ok(())
 }
 
-/// A load and the machine's limit in turn. A disk can be three times as fast a second later, so it
-/// is the median of three rounds by their ratio, each beside what was measured just before it and
-/// just after.
-fn beside(
-    machine: &mut Machine,
-    limit: &str,
-    load: impl Fn() -> Result<Throughput>,
-) -> Result<(Throughput, f64)> {
-    let mut before = machine.limit(&[limit])?;
-    let mut rounds = Vec::new();
-    for _ in 0..3 {
-        let throughput = load()?;
-        let after = machine.limit(&[limit])?;
-        rounds.push((throughput, (before + after) / 2.0));
-        before = after;
-    }
-    rounds.sort_by(|(a, most_a), (b, most_b)| {
-        (a.megabytes / most_a).total_cmp(&(b.megabytes / most_b))
-    });
-    Ok(rounds.swap_remove(1))
+/// Creates a topic with enough records to show whether a restarted broker reads them again.
+async fn fill(cluster: &LocalCluster, admin: &Admin, topic: &str, durability: &str) -> Result<()> {
+    let configs = [
+        ("acks.durability", durability),
+        ("min.insync.replicas", "2"),
+    ];
+    admin
+        .create_topic(topic, PARTITIONS as i32, &configs)
+        .await?;
+    let load = Load {
+        topic: topic.to_owned(),
+        partitions: PARTITIONS,
+        records: 500_000,
+        size: 1024,
+        settings: vec![
+            ("bootstrap.servers".to_owned(), cluster.bootstrap()?),
+            ("batch.size".to_owned(), "1000000".to_owned()),
+        ],
+    };
+    load.write().await.map(drop)
 }
 
 /// A thousand topics in one request, as Kafka's clients send it, until a broker names a leader for
@@ -303,56 +235,6 @@ fn seconds(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }
 
-/// What `limits` measures, just before a load and just after it. What it writes stays until the end
-/// of the run.
-struct Machine {
-    program: PathBuf,
-    folder: PathBuf,
-    measured: u32,
-}
-
-impl Machine {
-    fn new(folder: PathBuf) -> Result<Self> {
-        if folder.exists() {
-            std::fs::remove_dir_all(&folder)?;
-        }
-        Ok(Self {
-            program: std::env::current_exe()?,
-            folder,
-            measured: 0,
-        })
-    }
-
-    /// The sum of the limits with these names.
-    fn limit(&mut self, names: &[&str]) -> Result<f64> {
-        self.measured += 1;
-        let output = Command::new(&self.program)
-            .arg("limits")
-            .arg(self.folder.join(self.measured.to_string()))
-            .args(names)
-            .output()?;
-        if !output.status.success() {
-            bail!("limits: {}", String::from_utf8_lossy(&output.stderr));
-        }
-        let text = String::from_utf8(output.stdout)?;
-        let value = |line: &str| -> Result<f64> {
-            Ok(line
-                .split(' ')
-                .nth(1)
-                .context("a limit has a value")?
-                .parse()?)
-        };
-        text.lines().map(value).sum()
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        // What cannot be removed now is removed when the next run begins.
-        let _ = std::fs::remove_dir_all(&self.folder);
-    }
-}
-
 /// The largest of the three brokers.
 fn memory(cluster: &LocalCluster) -> Result<String> {
     let mut largest = 0;
@@ -366,61 +248,4 @@ fn memory(cluster: &LocalCluster) -> Result<String> {
         largest = largest.max(kib);
     }
     Ok(format!("{:.1} MB", largest as f64 * 1024.0 / 1e6))
-}
-
-/// The librdkafka load of `peer/load.c`.
-struct Load {
-    program: String,
-    bootstrap: String,
-}
-
-struct Throughput {
-    records: f64,
-    megabytes: f64,
-}
-
-impl Load {
-    /// Runs the program and returns the `figure` of its result, which is its last line.
-    fn measure(&self, verb: &str, topic: &str, options: &str, figure: &str) -> Result<f64> {
-        let partitions = if topic == SINGLE { "1" } else { "12" };
-        let output = Command::new(&self.program)
-            .args([verb, &self.bootstrap, topic, partitions])
-            .args([
-                "-X",
-                "acks=all",
-                "-X",
-                "queue.buffering.max.messages=500000",
-            ])
-            .args(options.split(' '))
-            .output()?;
-        if !output.status.success() {
-            bail!("{}", String::from_utf8_lossy(&output.stderr));
-        }
-        let printed = String::from_utf8(output.stdout)?;
-        let result: serde_json::Value =
-            serde_json::from_str(printed.lines().last().unwrap_or_default())?;
-        if result["failed"] != 0 {
-            bail!("writes to {topic} failed: {result}");
-        }
-        result[figure]
-            .as_f64()
-            .with_context(|| format!("no {figure} in {result}"))
-    }
-
-    /// Writes `count` records of `size` bytes and waits for every acknowledgement.
-    fn run(&self, topic: &str, size: usize, count: u64) -> Result<Throughput> {
-        // The time limit only has to be long enough for the count to end the burst.
-        let options = format!("-s {size} -n {count} -d 86400 -X linger.ms=5");
-        let seconds = self.measure("burst", topic, &options, "seconds")?;
-        Ok(Throughput {
-            records: count as f64 / seconds,
-            megabytes: (count * size as u64) as f64 / seconds / (1 << 20) as f64,
-        })
-    }
-
-    /// The median latency at 50 records a second, in milliseconds.
-    fn latency(&self, topic: &str) -> Result<f64> {
-        let options = "-s 100 -r 50 -d 10 -g 1000 -X linger.ms=0";
-        self.measure("stream", topic, options, "p50_ms")
-    }
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, reason = "the figures are this program's output")]
 
 mod balancer;
+mod cells;
 mod client;
 mod cluster;
 mod compaction;

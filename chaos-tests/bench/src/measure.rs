@@ -37,6 +37,11 @@ impl Table {
         self.row(what, &found, &wanted, value <= limit);
     }
 
+    /// Fails the table because of something that has no row.
+    pub fn miss(&mut self, what: &str) {
+        self.missed.push(what.to_owned());
+    }
+
     /// An error if a limit was missed.
     #[must_use]
     pub fn verdict(&self, program: &str) -> ExitCode {

@@ -15,23 +15,21 @@ use kuorum_metadata::acl::{
 use kuorum_metadata::image::{Authorizer, AuthorizerOptions};
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 
-use crate::client::Load;
-use crate::measure::{Table, median, pids, processor_time};
+use crate::cells;
+use crate::measure::{Table, median};
 
-const PARTITIONS: usize = 6;
-const RECORD_BYTES: usize = 1024;
-/// A plaintext read takes so little CPU time that one pass is only a few clock ticks.
-const READ_PASSES: u32 = 5;
+const CELLS: &str = "write-1k,client-tls-write-1k,secured-write-1k,read,secured-read";
+const MB_PER_MIB: f64 = 1.048_576;
+/// Trials are timed, so `--mebibytes` is converted at a typical speed.
+const MIB_PER_SECOND: f64 = 100.0;
 const ACLS: usize = 100_000;
 const CONNECTIONS: usize = 1_000;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-const CLIENT_TLS_ONLY: &str =
-    "listener.security.protocol.map=CLIENT:SASL_SSL,ADMIN:SASL_SSL,HTTP:SASL_SSL";
 
 /// Runs the same load on three clusters in turn: plaintext, with client TLS, and with node TLS too.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// How many MiB each round writes to each cluster.
+    /// The most MiB that a topic takes. A trial lasts a second for each 100.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     mebibytes: u32,
     /// The number of rounds, of which the median counts.
@@ -40,16 +38,9 @@ pub struct Arguments {
     /// Where the clusters keep their data.
     #[arg(long, default_value = ".bench/security")]
     folder: PathBuf,
-    /// The first of 150 ports.
+    /// The first of 50 ports.
     #[arg(long, default_value_t = 31_292)]
     port_base: u16,
-}
-
-/// MiB per CPU-second of a cluster's six processes.
-#[derive(Clone, Copy)]
-struct Efficiency {
-    write: f64,
-    read: f64,
 }
 
 #[tokio::main]
@@ -57,106 +48,27 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     kuorum_process::descriptors::raise();
     let mut table = Table::default();
     acl_check(&mut table)?;
-    let start = |name: &str, ports: u16, secure: bool, set: &str| -> Result<LocalCluster> {
-        let port_base = arguments
-            .port_base
-            .checked_add(ports)
-            .context("--port-base is too high")?;
-        let cluster = LocalCluster::at(
-            arguments.folder.join(name),
-            port_base,
-            LocalCluster::built_binaries()?,
-        );
-        let cluster = cluster.secure(secure).for_test();
-        cluster.clean()?;
-        cluster.up(set)?;
-        Ok(cluster)
-    };
-    let plaintext = start("plaintext", 0, false, "")?;
-    let client_tls = start("client-tls", 50, true, CLIENT_TLS_ONLY)?;
-    let node_tls = start("node-tls", 100, true, "")?;
-    let mut rounds = Vec::new();
-    for round in 0..arguments.rounds {
-        let run = async |cluster| efficiency(cluster, round, arguments.mebibytes).await;
-        rounds.push([
-            run(&plaintext).await?,
-            run(&client_tls).await?,
-            run(&node_tls).await?,
-        ]);
+    let results = arguments.folder.join("security.jsonl");
+    let mebibytes = f64::from(arguments.mebibytes);
+    let mut rates = cells::command(CELLS, &results, arguments.port_base)?;
+    rates.arg("--durability=flushed").args([
+        format!("--rounds={}", arguments.rounds),
+        format!("--mb={:.0}", mebibytes * MB_PER_MIB),
+        format!("--seconds={}", mebibytes / MIB_PER_SECOND),
+    ]);
+    if !cells::run(&mut rates)? {
+        table.miss("TLS as a share of plaintext");
     }
-    let write: fn(Efficiency) -> f64 = |it| it.write;
-    let read: fn(Efficiency) -> f64 = |it| it.read;
-    for (what, figure, cluster, least) in [
-        ("1 KiB writes to three replicas, plaintext", write, 0, 0.0),
-        ("1 KiB writes, client TLS", write, 1, 58.0),
-        ("1 KiB writes, client and node TLS", write, 2, 45.0),
-        ("1 KiB reads, plaintext", read, 0, 0.0),
-        ("1 KiB reads, TLS", read, 1, 24.0),
-    ] {
-        let (values, shares): (Vec<f64>, Vec<f64>) = rounds
-            .iter()
-            .map(|round| (figure(round[cluster]), figure(round[0])))
-            .map(|(value, plaintext)| (value, 100.0 * value / plaintext))
-            .unzip();
-        let (value, share) = (median(&values), median(&shares));
-        let limit = match cluster {
-            0 => String::new(),
-            _ => format!("{share:.0} % of plaintext, at least {least} %"),
-        };
-        table.row(
-            what,
-            &format!("{value:.0} MiB/CPU-s"),
-            &limit,
-            share >= least,
-        );
-    }
-    drop((plaintext, client_tls));
-    login_storm(&node_tls, &mut table).await?;
-    Ok(table.verdict("bench-security"))
-}
-
-async fn efficiency(cluster: &LocalCluster, round: u32, mebibytes: u32) -> Result<Efficiency> {
-    let (admin, clients, pids) = (cluster.admin_client()?, cluster.clients()?, pids(cluster)?);
-    let topic = format!("load-{round}");
-    admin.create_topic(&topic, PARTITIONS as i32, &[]).await?;
-    let load = |own: &[(&str, &str)]| {
-        let own = own
-            .iter()
-            .copied()
-            .chain([("bootstrap.servers", &*clients.servers)]);
-        let mut settings = clients.credentials.settings().to_vec();
-        settings.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Load {
-            topic: topic.clone(),
-            partitions: PARTITIONS,
-            records: mebibytes as usize * (1 << 20) / RECORD_BYTES,
-            size: RECORD_BYTES,
-            settings,
-        }
-    };
-    let before = processor_time(&pids)?;
-    // These are librdkafka's defaults, which the other throughput figures use.
-    load(&[
-        ("acks", "all"),
-        ("linger.ms", "5"),
-        ("batch.size", "1000000"),
-    ])
-    .write()
-    .await?;
-    let written = processor_time(&pids)?;
-    for _ in 0..READ_PASSES {
-        load(&[]).read().await?;
-    }
-    let read = processor_time(&pids)?;
-    ensure!(
-        before < written && written < read,
-        "the load is too short to measure; raise --mebibytes"
+    let cluster = LocalCluster::at(
+        arguments.folder.join("node-tls"),
+        arguments.port_base,
+        LocalCluster::built_binaries()?,
     );
-    admin.delete_topic(&topic).await?;
-    Ok(Efficiency {
-        write: f64::from(mebibytes) / (written - before),
-        read: f64::from(mebibytes) * f64::from(READ_PASSES) / (read - written),
-    })
+    let cluster = cluster.secure(true).for_test();
+    cluster.clean()?;
+    cluster.up("")?;
+    login_storm(&cluster, &mut table).await?;
+    Ok(table.verdict("bench-security"))
 }
 
 /// Times checks of every topic in a scattered order, so that few find their ACL in the CPU's cache.

@@ -1,11 +1,10 @@
-//! The transactional load, which runs against Kuorum and Kafka alike.
+//! How soon commits are read, and how a coordinator fails over, on Kuorum and Kafka alike.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::measure::{percentile, processor_time};
+use crate::measure::percentile;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
@@ -20,6 +19,7 @@ const RECORDS: usize = 10;
 const SIZE: usize = 100;
 /// Java compiles what is hot, for a while.
 const WARM: Duration = Duration::from_secs(15);
+const WARMING_PRODUCERS: usize = 10;
 /// Commits of which it is measured when their records are read, and the pause between two of them.
 const SEEN: u64 = 500;
 const PAUSE: Duration = Duration::from_millis(5);
@@ -27,30 +27,9 @@ const PAUSE: Duration = Duration::from_millis(5);
 const OPEN: usize = 1_000;
 const SHARE: usize = 50;
 
-/// What a load came to.
-#[derive(Debug)]
-pub struct Rate {
-    producers: usize,
-    pub is_transactional: bool,
-    pub per_second: f64,
-    pub per_processor_second: f64,
-}
-
-impl fmt::Display for Rate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.is_transactional {
-            true => "transactions",
-            false => "the same batches without transactions",
-        };
-        let ending = if self.producers == 1 { "" } else { "s" };
-        write!(f, "{what}, {} producer{ending}", self.producers)
-    }
-}
-
 /// What was measured; times of reading in milliseconds, of a failover in seconds.
 #[derive(Debug)]
 pub struct Figures {
-    pub rates: Vec<Rate>,
     pub seen_half: f64,
     pub seen_most: f64,
     pub first_ended: f64,
@@ -58,29 +37,12 @@ pub struct Figures {
 }
 
 /// Measures everything; in the end a broker is killed.
-pub async fn measure(
-    bootstrap: &str,
-    pids: &[u32],
-    each: Duration,
-    kill: &impl Fn(i32) -> Result<()>,
-) -> Result<Figures> {
+pub async fn measure(bootstrap: &str, kill: &impl Fn(i32) -> Result<()>) -> Result<Figures> {
     Brokers::new(bootstrap).create(TOPIC, PARTITIONS).await?;
-    let mut rates = Vec::new();
-    write(bootstrap, 10, true, WARM).await?;
-    for (producers, is_transactional) in [(1, true), (1, false), (10, true), (10, false)] {
-        let (before, began) = (processor_time(pids)?, Instant::now());
-        let written = write(bootstrap, producers, is_transactional, each).await? as f64;
-        rates.push(Rate {
-            producers,
-            is_transactional,
-            per_second: written / began.elapsed().as_secs_f64(),
-            per_processor_second: written / (processor_time(pids)? - before),
-        });
-    }
+    warm(bootstrap).await?;
     let seen = seen(bootstrap).await?;
     let (first_ended, all_ended) = failover(bootstrap, kill).await?;
     Ok(Figures {
-        rates,
         seen_half: percentile(&seen, 50),
         seen_most: percentile(&seen, 99),
         first_ended,
@@ -94,45 +56,25 @@ fn records(number: u64) -> Vec<Vec<u8>> {
     vec![record; RECORDS]
 }
 
-/// Writes for so long, each producer over connections of its own. Returns how many batches were
-/// written.
-async fn write(
-    bootstrap: &str,
-    producers: usize,
-    is_transactional: bool,
-    long: Duration,
-) -> Result<u64> {
-    let mut tellers = Vec::new();
-    for number in 0..producers {
-        let (brokers, id) = (
-            Arc::new(Brokers::new(bootstrap)),
-            format!("teller-{number}"),
-        );
-        let id = is_transactional.then_some(&*id);
-        tellers.push(TransactionalProducer::begin(brokers, id, TOPIC, PARTITIONS).await?);
-    }
-    let (end, mut all) = (Instant::now() + long, JoinSet::new());
-    for (mut teller, first) in tellers.into_iter().zip(0..) {
+/// Commits for a while, so that the coordinators are loaded and Java has compiled their code.
+async fn warm(bootstrap: &str) -> Result<()> {
+    let (end, mut all) = (Instant::now() + WARM, JoinSet::new());
+    for number in 0..WARMING_PRODUCERS {
+        let (brokers, id) = (Arc::new(Brokers::new(bootstrap)), format!("warm-{number}"));
+        let mut producer =
+            TransactionalProducer::begin(brokers, Some(&id), TOPIC, PARTITIONS).await?;
         all.spawn(async move {
-            let mut written = 0;
-            for partition in (0..PARTITIONS).cycle().skip(first) {
-                teller.write(partition, &records(written)).await?;
-                if is_transactional {
-                    teller.end(true).await?;
-                }
-                written += 1;
+            for partition in (0..PARTITIONS).cycle() {
+                producer.write(partition, &records(0)).await?;
+                producer.end(true).await?;
                 if Instant::now() >= end {
                     break;
                 }
             }
-            anyhow::Ok(written)
+            anyhow::Ok(())
         });
     }
-    let mut sum = 0;
-    while let Some(written) = all.join_next().await {
-        sum += written??;
-    }
-    Ok(sum)
+    all.join_all().await.into_iter().collect()
 }
 
 /// Milliseconds from the answer to a commit until a reader of what is committed has its records.

@@ -4,14 +4,16 @@
 mod load;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
-use crate::measure::{self, Peer, Table};
+use crate::cells;
+use crate::measure::{Peer, Table};
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::cluster::{ClusterOptions, Process};
 use tokio::task::block_in_place;
 
-use load::{Figures, Rate, measure};
+use load::{Figures, measure};
+
+const CELLS: &str = "txn-1,txn-10,batches-1,batches-10";
 
 /// Measures transactions on a local cluster.
 #[derive(Debug, clap::Args)]
@@ -29,7 +31,6 @@ pub struct Arguments {
 
 #[tokio::main]
 pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let each = Duration::from_secs(arguments.seconds);
     let cluster = arguments.place.cluster(".cluster-transactions", 28_092)?;
     let cluster = cluster.for_test();
     cluster.clean()?;
@@ -37,50 +38,43 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let first = bootstrap.split(',').next();
     let port = first.and_then(|one| one.rsplit(':').next());
     let port = port.context("a broker has a port")?.parse()?;
+    let mut table = Table::default();
+    let results = cluster.directory().with_extension("jsonl");
+    let mut rates = cells::command(CELLS, &results, port)?;
+    // The cells give their topics a durability, which would override the cluster's.
+    let durability = match arguments.place.set.contains("acks.durability=page.cache") {
+        true => "page.cache",
+        false => "flushed",
+    };
+    rates.args(["--durability", durability, "--rounds=1"]);
+    rates.arg(format!("--seconds={}", arguments.seconds));
+    rates.arg(format!("--set={}", arguments.place.set));
+    if let Some(program) = &arguments.peer {
+        // `make bench-peer` takes the time to warm it fully.
+        rates.args(["--clusters=kuorum,kafka", "--warm=60"]);
+        rates.arg("--peer").arg(program);
+    }
+    if !cells::run(&mut rates)? {
+        table.miss("the rates of transactions");
+    }
     let theirs = match &arguments.peer {
         Some(program) => {
             let folder = cluster.directory().with_extension("peer");
             let peer = block_in_place(|| Peer::begin(program, &folder, port))?;
             let kill = |broker| block_in_place(|| peer.kill(broker));
-            Some(measure(&peer.bootstrap, &peer.pids()?, each, &kill).await?)
+            Some(measure(&peer.bootstrap, &kill).await?)
         }
         None => None,
     };
     // On the ports that are free now.
     cluster.up(&arguments.place.set)?;
     let kill = |broker| block_in_place(|| cluster.kill(Process::Broker(broker)));
-    let ours = measure(&bootstrap, &measure::pids(&cluster)?, each, &kill).await?;
-    let mut table = Table::default();
+    let ours = measure(&bootstrap, &kill).await?;
     compare(&ours, theirs.as_ref(), &mut table);
     Ok(table.verdict("bench-transactions"))
 }
 
 fn compare(ours: &Figures, theirs: Option<&Figures>, table: &mut Table) {
-    for (at, rate) in ours.rates.iter().enumerate() {
-        let peer = theirs.map(|figures| &figures.rates[at]);
-        let mut row = |what: String, figure: fn(&Rate) -> f64, times: f64| {
-            let value = figure(rate);
-            let least = peer.map(|peer| figure(peer) * times);
-            let limit = match peer {
-                Some(peer) if rate.is_transactional && times > 1.0 => {
-                    format!("at least {times} times the peer's {:.0}", figure(peer))
-                }
-                Some(peer) if rate.is_transactional => {
-                    format!("at least the peer's {:.0}", figure(peer))
-                }
-                Some(peer) => format!("the peer's: {:.0}", figure(peer)),
-                None => String::new(),
-            };
-            let is_held = !rate.is_transactional || least.is_none_or(|least| value >= least);
-            table.row(&what, &format!("{value:.0}"), &limit, is_held);
-        };
-        row(format!("{rate}, a second"), |rate| rate.per_second, 1.0);
-        row(
-            "… for a second of processor time".to_owned(),
-            |rate| rate.per_processor_second,
-            2.0,
-        );
-    }
     let beside = |figure: fn(&Figures) -> f64, unit: &str| match theirs {
         Some(theirs) => format!("; the peer's: {:.1} {unit}", figure(theirs)),
         None => String::new(),
