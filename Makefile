@@ -302,8 +302,8 @@ parity-replay: $$(PROGRAMS) ## a few of those sequences against recorded answers
 
 ##@ Benchmarks, which fail on a regression
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client, the web page and keyed writes; BEFORE=directory of older programs; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
-	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
+bench: build ## most benchmarks; fails if a figure has regressed: PARTS=cluster,interference,… (chaos-tests/bench/peer/README.md); BEFORE=directory of older programs; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
+	PARTS="$(PARTS)" PEER="$(PEER)" BEFORE="$(BEFORE)" chaos-tests/bench/run.sh $(ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
 # Refused before the build, which takes minutes.
