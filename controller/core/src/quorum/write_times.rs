@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
+use kuorum_rules::impairments::is_slow_disk;
 
 /// How long the slowest write is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
@@ -45,9 +46,13 @@ impl WriteTimes {
     }
 
     /// Returns the shortest of the last writes, which a single stall or large entry does not raise.
+    /// One fast write is enough, so that others can be compared with a controller that has just
+    /// restarted.
     pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
-        let fastest = self.recent.into_iter().min().flatten();
-        fastest.filter(|_| now.since(self.ended) < IDLE_MEMORY)
+        let fastest = self.recent.into_iter().flatten().min()?;
+        let may_be_slow = is_slow_disk(fastest.as_millis() as u64, [0].into_iter());
+        let is_conclusive = !may_be_slow || !self.recent.contains(&None);
+        (is_conclusive && now.since(self.ended) < IDLE_MEMORY).then_some(fastest)
     }
 
     pub fn slowest(&self, now: Monotonic) -> Duration {
@@ -95,6 +100,7 @@ mod tests {
     fn only_a_recent_series_of_slow_writes_counts() {
         for (writes, idle_s, expected) in [
             (&[150, 150, 150, 150][..], 0, None),
+            (&[150, 2], 0, Some(2)),
             (&[2, 150, 900, 150, 150], 0, Some(2)),
             (&[2, 150, 900, 150, 150, 300], 599, Some(150)),
             (&[2, 150, 900, 150, 150, 300], 600, None),
