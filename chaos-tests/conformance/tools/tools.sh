@@ -120,6 +120,9 @@ if [ -n "${DATA_DIRS:-}" ]; then
     # Who takes over the id of the producer that died ends its transaction, and then commits one: every kind of record is there.
     check "kafka-producer-perf-test --transactional-id takes over" "50 records sent" tool org.apache.kafka.tools.ProducerPerformance --topic ledger --num-records 50 \
         --record-size 100 --throughput -1 --transactional-id teller --transaction-duration-ms 10000 --producer-props "bootstrap.servers=$KUORUM_BOOTSTRAP"
+    # A completion is recorded with the id's next write, or else up to half a second later.
+    check "kafka-producer-perf-test --transactional-id again" "50 records sent" tool org.apache.kafka.tools.ProducerPerformance --topic ledger --num-records 50 \
+        --record-size 100 --throughput -1 --transactional-id teller --transaction-duration-ms 10000 --producer-props "bootstrap.servers=$KUORUM_BOOTSTRAP"
     states() {
         local segments read state
         segments=$(find "$DATA_DIRS"/__transaction_state-* -name '*.log' -size +0 | paste -sd,)
