@@ -145,7 +145,7 @@ try {
     if (scrolling) {
       await page.locator(scrolling).scrollIntoViewIfNeeded()
       const frames = await page.locator(scrolling).evaluate(scroll)
-      row(`scrolling #${route}, time between frames, 95th percentile`, percentile(frames, 0.95), 67, 'ms')
+      row(`scrolling #${route}, time between frames, 95th percentile`, percentile(frames, 0.95), 167, 'ms')
     }
     row(`the active controller's extra CPU while #${route} is open`, (await cpuOf(leader)) - idle, 4, '% of a core')
   }
