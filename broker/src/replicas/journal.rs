@@ -81,7 +81,9 @@ impl Committer {
         Arc::new_cyclic(|this| Self {
             journal,
             slots: (0..MAX_COMMITS)
-                .map(|slot| flusher.register(Arc::new(Slot(Weak::clone(this), slot)), directory))
+                .map(|slot| {
+                    flusher.register_journal(Arc::new(Slot(Weak::clone(this), slot)), directory)
+                })
                 .collect(),
             state: Mutex::default(),
             disk,

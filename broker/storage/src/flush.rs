@@ -20,6 +20,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::disk::dir::Dir;
 use crate::flush::unsynced::Dirty;
+use crate::journal::MAX_COMMITS;
 
 /// The files and directory entries of a log that needed syncing when the job was created. Running
 /// the job syncs them.
@@ -64,6 +65,9 @@ pub trait Flushable: Send + Sync + 'static {
 pub struct Flusher {
     /// One queue per log directory, so that a hung disk blocks only its own threads.
     queues: Vec<Arc<Queue>>,
+    /// One queue per log directory for its journal, whose commits must not wait behind the syncs of
+    /// large appends.
+    journals: Vec<Arc<Queue>>,
     /// One queue per log directory for flushes that no request waits for. Each queue runs one flush
     /// at a time, because many concurrent ones would fill the disk's queue and delay the syncs that
     /// producers wait for.
@@ -236,7 +240,7 @@ impl DueFlush {
 
 impl Flusher {
     /// Starts a flusher for `directories` log directories. Each gets `threads` threads (at least
-    /// one), plus one thread for background flushes.
+    /// one), plus threads for its journal's commits and one for background flushes.
     ///
     /// Each thread calls `essential` to get a guard, which it drops when it exits. This lets the
     /// caller detect a dead thread, which matters because a log whose flush panicked is never
@@ -259,12 +263,19 @@ impl Flusher {
         let queues = || (0..directories.max(1)).map(|_| Arc::default()).collect();
         let mut flusher = Self {
             queues: queues(),
+            journals: queues(),
             background: queues(),
             threads: Vec::new(),
         };
         for (directory, queue) in flusher.queues.iter().enumerate() {
             for number in 0..threads.max(1) {
                 let name = format!("flush-{directory}-{number}");
+                flusher.threads.push(start(name, queue)?);
+            }
+        }
+        for (directory, queue) in flusher.journals.iter().enumerate() {
+            for number in 0..threads.clamp(1, MAX_COMMITS) {
+                let name = format!("journal-{directory}-{number}");
                 flusher.threads.push(start(name, queue)?);
             }
         }
@@ -282,6 +293,7 @@ impl Flusher {
             queue: Arc::clone(&queue),
         };
         let flusher = Self {
+            journals: vec![Arc::clone(&queue)],
             background: vec![Arc::clone(&queue)],
             queues: vec![queue],
             threads: Vec::new(),
@@ -300,6 +312,11 @@ impl Flusher {
         FlushHandle::new(target, &self.queues[directory % self.queues.len()])
     }
 
+    /// Like `register`, but for the commits of a journal.
+    pub fn register_journal(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
+        FlushHandle::new(target, &self.journals[directory % self.journals.len()])
+    }
+
     /// Like `register`, but for flushes that no request waits for.
     pub fn register_background(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
         FlushHandle::new(target, &self.background[directory % self.background.len()])
@@ -316,7 +333,12 @@ impl Flusher {
     }
 
     fn end(&mut self) {
-        for queue in self.queues.iter().chain(&self.background) {
+        for queue in self
+            .queues
+            .iter()
+            .chain(&self.journals)
+            .chain(&self.background)
+        {
             queue.close();
         }
         for thread in self.threads.drain(..) {

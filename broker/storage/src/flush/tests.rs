@@ -90,6 +90,18 @@ fn directories_have_threads_of_their_own() {
     flusher.shutdown();
 }
 
+#[test]
+fn a_journal_commit_does_not_wait_for_the_syncs_of_segments() {
+    let mut flusher = Flusher::new(1, 1, || ()).unwrap();
+    let (segment, journal) = (Arc::new(Barrier::new(2)), Arc::new(Barrier::new(2)));
+    let target = |barrier| Arc::new(Together(Arc::clone(barrier)));
+    flusher.register(target(&segment), 0).submit();
+    flusher.register_journal(target(&journal), 0).submit();
+    journal.wait();
+    segment.wait();
+    flusher.shutdown();
+}
+
 /// Reports whether it was dropped during a panic.
 struct Watch(std::sync::mpsc::Sender<bool>);
 
