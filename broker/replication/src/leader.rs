@@ -223,6 +223,16 @@ impl Leader {
         self.settings.effective_min_isr(self.replication_factor)
     }
 
+    /// Returns whether `follower` may be slowed down: no write waits for it, and the partition has
+    /// a second copy and takes writes without it.
+    #[must_use]
+    pub fn may_pace(&self, follower: BrokerId, now: Monotonic) -> bool {
+        let progress = self.followers.get(&follower);
+        self.isr().committed().len() >= self.min_isr().max(2)
+            && !self.isr().maximal().contains(&follower)
+            && progress.is_some_and(|progress| !self.is_caught_up(progress, now))
+    }
+
     /// Returns the sequence number that the next ISR proposal to the controller will have.
     #[must_use]
     pub fn next_proposal(&self) -> u64 {

@@ -16,10 +16,12 @@ pub mod follower_progress;
 
 pub mod acks;
 pub mod archive;
+pub mod fetch_class;
 pub mod follower;
 pub mod history;
 pub mod loading;
 pub mod mirror;
+pub mod pacing;
 
 pub mod waiters;
 

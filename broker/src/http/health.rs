@@ -9,12 +9,13 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
-use kuorum_metadata::rpc::health::{BrokerHealth, PATH_HEALTH};
+use kuorum_metadata::rpc::health::{BrokerHealth, CopyReport, PATH_HEALTH};
 use kuorum_metadata::rpc::internal::{
     ListenerReport, PATH_COMMITTED_TRUNCATIONS, PATH_LISTENERS, PATH_SECURITY, PATH_STRAYS,
     StrayLog,
 };
 use kuorum_metadata::rpc::security::{FailedConnection, SecurityReport};
+use kuorum_replication::pacing::Progress;
 use tokio::time::timeout;
 
 use super::common::{HttpServices, WeakServices, shutting_down};
@@ -56,6 +57,7 @@ async fn health(services: WeakServices) -> Response {
         truncations: services.salvage.committed_truncations(),
         damage: repair::reports(&services),
         rebuilt_files: services.replicas.log_dirs().rebuilt_files(),
+        copying: copy_report(&services),
         archive: archive_check::current_report(&services),
         mirrors: mirrors::reports(&services),
         share_problems: survey.as_ref().map(|survey| survey.share_problems()),
@@ -63,6 +65,19 @@ async fn health(services: WeakServices) -> Response {
         unfinished: unfinished.map(|(name, _)| name.to_owned()).collect(),
     })
     .into_response()
+}
+
+fn copy_report(services: &BrokerServices) -> Option<CopyReport> {
+    let (replicas, now) = (services.replicas.all(), services.clock.now().monotonic);
+    let copies = replicas
+        .iter()
+        .filter_map(|hosted| hosted.pacing.copy_progress());
+    let copies: Vec<_> = copies.collect();
+    let gains = copies.iter().filter_map(|copy| copy.gain(now));
+    (!copies.is_empty()).then(|| CopyReport {
+        remaining_bytes: copies.iter().map(Progress::remaining_bytes).sum(),
+        gain_per_second: gains.reduce(i64::saturating_add),
+    })
 }
 
 async fn listeners(services: WeakServices) -> Response {

@@ -89,6 +89,8 @@ metric_table! {
             "Capacity of a log directory's journal; 0 while it has none";
         journal_used: Family<PathLabel, Gauge> = "kuorum_broker_journal_used_bytes",
             "Bytes of a journal that wait for their segments to be synced";
+        background_share: Gauge<f64, AtomicU64> = "kuorum_broker_background_share_ratio",
+            "Share of the time in which background work may run, on the disk where it is lowest";
         unreachable_peers: Gauge = "kuorum_broker_unreachable_peers",
             "Active brokers whose internal listener does not answer this broker";
         log_bytes: Gauge = "kuorum_broker_log_size_bytes", "Total size of this broker's logs";
@@ -118,6 +120,8 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     let image = services.metadata.image();
     let gauges = Gauges::default();
     gauges.collect(services, &image);
+    let percent = services.replicas.background_share().percent();
+    gauges.background_share.set(f64::from(percent) / 100.0);
     gauges
         .share_sessions
         .set(services.share_sessions.count() as i64);

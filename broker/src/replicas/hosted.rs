@@ -16,6 +16,7 @@ use kuorum_metadata::{MetadataImage, PartitionImage, throttle};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::acks::Acks;
+use kuorum_replication::fetch_class::Classifier;
 use kuorum_replication::{IsrReply, Leader};
 use kuorum_storage::{
     AnyDir, DiskActivity, FlushHandle, Flushable, SpaceGauge, SpaceLevel, StorageFailure,
@@ -34,6 +35,7 @@ use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::damage::Damage;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
 use crate::replicas::journal::{Committer, Waiter, record_flush};
+use crate::replicas::pacing::Pacing;
 use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registration};
 use crate::replicas::salvage::Salvage;
 use crate::replicas::takeover::TakeoverTimer;
@@ -61,6 +63,8 @@ pub struct Hosted {
     pub(super) deletions: Notify,
     /// Wakes the fetcher when this follower has a new request to send.
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
+    pub(super) classifier: Mutex<Classifier>,
+    pub(crate) pacing: Pacing,
     pub(super) committer: Arc<Committer>,
     pub(super) flush: OnceLock<FlushHandle>,
     pub(super) background_flush: OnceLock<FlushHandle>,
@@ -311,6 +315,7 @@ impl Hosted {
     fn after_step(&self, partition: &mut Partition<AnyDir>, effects: &Effects) {
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
         self.note_damage(partition);
+        self.pacing.observe(partition, effects, &self.sinks.clock);
         if effects.appended || effects.role_changed {
             let (clock, leads_in) = (
                 &self.sinks.clock,

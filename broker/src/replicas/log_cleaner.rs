@@ -147,6 +147,7 @@ impl LogCleaner {
     /// Compacts the logs that are still `due` by their current settings.
     fn clean(&self, due: Vec<Arc<Hosted>>, settings: Settings, pacer: &mut Pacer<'_>) {
         for hosted in due {
+            pacer.begin_log(&hosted);
             match self.compact(&hosted, settings, pacer) {
                 // `compact` returns `false` if the log was truncated during compaction. That needs
                 // no handling, because the cleaner's next pass tries again.
@@ -169,6 +170,7 @@ impl LogCleaner {
     fn scan_horizons(&self, pacer: &mut Pacer<'_>) {
         let end = self.clock.now().monotonic + SCAN_TIME;
         for hosted in self.replicas.all() {
+            pacer.begin_log(&hosted);
             while !hosted.hangs()
                 && self.clock.now().monotonic < end
                 && let Some(Some(scan)) = hosted.try_with(|it, _| it.plan_horizon_scan())

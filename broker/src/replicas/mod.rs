@@ -16,6 +16,7 @@ pub mod log_cleaner;
 pub mod log_maintenance;
 pub mod metadata_follower;
 mod mirrors;
+pub(crate) mod pacing;
 pub mod parked_fetch;
 pub(crate) mod repair;
 pub mod replica_fetcher;

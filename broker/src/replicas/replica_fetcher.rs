@@ -16,29 +16,29 @@
 //! ```
 
 mod pool;
+mod response;
 mod session;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kuorum_process::Supervisor;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData, ReplicaState,
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
 };
 use kuorum_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offset, TopicId};
+use kuorum_replication::fetch_class::FetchClass;
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
-use kuorum_storage::SpaceLevel;
 use kuorum_transport::{Backoff, BrokerDialer, CallError, Clock, Connection, Watch};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -49,10 +49,11 @@ use tracing::{debug, info, warn};
 use crate::cluster::Membership;
 use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
+use kuorum_partition::Partition;
 use kuorum_partition::replica_set::Key;
-use kuorum_partition::{Fetched, Partition};
 pub(crate) use pool::FetcherId;
 pub use pool::Fetchers;
+use response::{FetchedPartition, ResponseHandler, failure, size_of_records};
 use session::FetcherSession;
 
 /// The task name reported if a fetcher ends.
@@ -76,6 +77,9 @@ const TARGET_RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// The minimum fetch size. A larger batch is still returned whole.
 const MIN_FETCH_BYTES: usize = 64 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A fetcher that was unused for this long connects again, because a firewall may have dropped its
+/// connections silently.
+const MAX_IDLE: Duration = Duration::from_secs(60);
 /// Maximum number of partitions in one OffsetForLeaderEpoch request.
 const MAX_EPOCH_PARTITIONS: usize = 4000;
 /// The maximum age of a fetch session. The next session lists all partitions again. Sessions also
@@ -122,6 +126,8 @@ const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 struct Shared {
     leader: BrokerId,
     client_id: String,
+    /// The class of its replicas, or `None` while no bulk fetchers may run.
+    class: Mutex<Option<FetchClass>>,
     wake: Arc<Notify>,
     fetches: Mutex<FetcherSession<Arc<Hosted>>>,
     address: Arc<Mutex<String>>,
@@ -226,6 +232,7 @@ struct Lane {
 }
 
 struct LeaderFetcher {
+    pool: Weak<Fetchers>,
     shared: Arc<Shared>,
     clock: Clock,
     membership: Arc<Membership>,
@@ -257,7 +264,10 @@ struct LeaderFetcher {
     held_since: Option<Instant>,
     /// The partitions whose flushes that request may still be waiting for.
     held_for: Vec<Arc<Hosted>>,
+    /// The partitions that need a fetcher of the other class, and have no fetch in flight.
+    reclassified: Vec<Key>,
     turn: usize,
+    last_sent: Instant,
 }
 
 /// The requests that the partitions need next.
@@ -269,11 +279,14 @@ struct DueRequests {
     flushing: Vec<Arc<Hosted>>,
     /// A partition is backing off, throttled or busy, and must be rechecked.
     waiting: bool,
+    /// How long the paced copies must wait. All pauses end at the same time.
+    pause: Option<Duration>,
 }
 
 impl LeaderFetcher {
-    fn new(fetchers: &Fetchers, shared: Arc<Shared>) -> Self {
+    fn new(fetchers: &Arc<Fetchers>, shared: Arc<Shared>) -> Self {
         Self {
+            pool: Arc::downgrade(fetchers),
             shared,
             clock: fetchers.clock.clone(),
             membership: Arc::clone(&fetchers.membership),
@@ -293,7 +306,9 @@ impl LeaderFetcher {
             appending: Arc::default(),
             held_since: None,
             held_for: Vec::new(),
+            reclassified: Vec::new(),
             turn: 0,
+            last_sent: Instant::now(),
         }
     }
 
@@ -301,6 +316,12 @@ impl LeaderFetcher {
         let wake = Arc::clone(&self.shared.wake);
         while !stop.is_cancelled() {
             let look_again = self.send_what_is_due();
+            // The pool locks the session, so this cannot happen while the requests are built.
+            if !self.reclassified.is_empty()
+                && let Some(pool) = self.pool.upgrade()
+            {
+                pool.reassign(self.reclassified.drain(..));
+            }
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = wake.notified() => {}
@@ -336,7 +357,12 @@ impl LeaderFetcher {
             fetches.renew();
             due_requests = self.due_requests(fetches, self.clock.now());
         }
-        let look_again = due_requests.waiting.then(|| instant + RECHECK_INTERVAL);
+        let recheck = due_requests.waiting.then_some(RECHECK_INTERVAL);
+        let look_again = recheck
+            .into_iter()
+            .chain(due_requests.pause)
+            .min()
+            .map(|wait| instant + wait);
         if !due_requests.epochs.is_empty() && self.lanes[EPOCHS_LANE].busy.is_none() {
             let request = Request::Epochs(self.epochs_request(&due_requests.epochs));
             self.comparing = due_requests.epochs;
@@ -384,6 +410,7 @@ impl LeaderFetcher {
 
     fn due_requests(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueRequests {
         let mut due_requests = DueRequests::default();
+        let class = *self.shared.class.lock();
         for (key, hosted) in fetches.idle() {
             let look = |partition: &mut Partition<_>, _: &mut _| {
                 let log = partition.log_view();
@@ -406,7 +433,16 @@ impl LeaderFetcher {
                 high_watermark,
             };
             let limit = hosted.fetching_limit();
+            let pause = hosted
+                .pacing
+                .copy_pause(now)
+                .filter(|_| !hosted.is_damaged());
+            let is_reclassified = class.is_some_and(|own| own != hosted.classifier.lock().class());
             match step {
+                FollowerStep::Fetch { .. } if is_reclassified && !fetches.is_awaited(*key) => {
+                    self.reclassified.push(*key);
+                }
+                FollowerStep::Fetch { .. } if pause.is_some() => due_requests.pause = pause,
                 FollowerStep::Fetch { .. }
                     if limit.is_some_and(|limit| limit.admit(now.monotonic).is_err()) =>
                 {
@@ -439,6 +475,11 @@ impl LeaderFetcher {
     }
 
     fn send(&mut self, lane: usize, session: i32, request: Request) {
+        if std::mem::replace(&mut self.last_sent, Instant::now()).elapsed() > MAX_IDLE {
+            for lane in &mut self.lanes {
+                lane.connection = None;
+            }
+        }
         let place = &mut self.lanes[lane];
         place.busy = Some(session);
         let connection = place
@@ -707,99 +748,6 @@ impl LeaderFetcher {
     }
 }
 
-/// One partition of a Fetch response: the local replica, the `Ticket` by which the replica
-/// recognizes the fetch that is being answered, and the data that the leader returned.
-type FetchedPartition = (Arc<Hosted>, Ticket, PartitionData);
-
-/// Applies a leader's responses to partitions.
-#[derive(Clone, Debug)]
-struct ResponseHandler {
-    clock: Clock,
-    leader: BrokerId,
-}
-
-impl ResponseHandler {
-    /// Appends to partitions of one log directory, and commits its journal once for all of them.
-    fn take_partitions(&self, arrived: Vec<FetchedPartition>, may_block: bool) {
-        let mut journaled = None;
-        for (hosted, ticket, data) in arrived {
-            if let Some(frame) = self.take_partition(&hosted, &ticket, data) {
-                hosted.await_frame(frame);
-                journaled = Some(hosted);
-            }
-        }
-        if let Some(hosted) = journaled {
-            hosted.committer.request(may_block);
-        }
-    }
-
-    /// Returns the effect `journal_frame` instead of carrying it out.
-    fn take_partition(
-        &self,
-        hosted: &Arc<Hosted>,
-        ticket: &Ticket,
-        data: PartitionData,
-    ) -> Option<u64> {
-        let now = self.clock.now();
-        if data.error_code != ErrorCode::None.code() {
-            let log_start = (data.log_start_offset >= 0).then_some(Offset(data.log_start_offset));
-            debug!(topic = %hosted.topic, partition = hosted.index, leader = self.leader.0,
-                   error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
-                   "a leader refused a fetch");
-            self.failed(hosted, ticket, failure(data.error_code, log_start));
-            return None;
-        }
-        let appends = size_of_records(&data) > 0 && !ticket.compares;
-        if appends && hosted.space().level() == SpaceLevel::Exhausted {
-            // A failed write would take the directory offline until a restart. Fetch again later.
-            self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
-            return None;
-        }
-        let diverging = (data.diverging_epoch.end_offset >= 0).then_some((
-            LeaderEpoch(data.diverging_epoch.epoch),
-            Offset(data.diverging_epoch.end_offset),
-        ));
-        let fetched = Fetched {
-            records: data.records.unwrap_or_default(),
-            high_watermark: Offset(data.high_watermark),
-            log_start: Offset(data.log_start_offset),
-            purged: Offset(data.purged_offset),
-            diverging,
-        };
-        hosted.count_fetched(fetched.records.len());
-        if let Some(limit) = hosted.fetching_limit() {
-            limit.charge(fetched.records.len(), now.monotonic);
-        }
-        let act = || {
-            hosted.with(|partition, effects| {
-                partition.on_fetched(ticket, &fetched, now, effects);
-                effects.journal_frame.take()
-            })
-        };
-        // If the leader's log starts at or after the fetch offset, its first batch may begin before
-        // that offset. The follower then resets its log to begin with that batch, which blocks on
-        // the disk. So does a log that has missed a purge.
-        let starts_within = fetched.log_start > Offset::ZERO && fetched.log_start >= ticket.offset;
-        let may_begin_anew = appends && (starts_within || fetched.purged > ticket.offset);
-        match fetched.diverging {
-            None if !may_begin_anew && !ticket.compares => act(),
-            _ => run_blocking(act),
-        }
-    }
-
-    fn failed(&self, hosted: &Arc<Hosted>, ticket: &Ticket, failure: FetchFailure) {
-        let now = self.clock.now();
-        let act = || {
-            hosted
-                .with(|partition, effects| partition.on_fetch_error(ticket, failure, now, effects));
-        };
-        match failure {
-            FetchFailure::OutOfRange { .. } => run_blocking(act),
-            _ => act(),
-        }
-    }
-}
-
 /// Notes in the fetch session that a fetch is being sent for each partition in `asked`, and returns
 /// the session's id.
 fn open(fetches: &mut FetcherSession<Arc<Hosted>>, asked: &[RequestedPartition]) -> i32 {
@@ -865,21 +813,6 @@ fn records_in(response: &FetchResponse) -> usize {
         .iter()
         .flat_map(|topic| &topic.partitions);
     partitions.map(size_of_records).sum()
-}
-
-fn size_of_records(partition: &PartitionData) -> usize {
-    partition.records.as_ref().map_or(0, Bytes::len)
-}
-
-/// Classifies a partition error from the leader. A leader that does not know the partition or its
-/// own role usually just has stale metadata, so those errors are retried soon.
-fn failure(code: i16, leader_log_start: Option<Offset>) -> FetchFailure {
-    match ErrorCode::from(code) {
-        ErrorCode::NotLeaderOrFollower
-        | ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::UnknownTopicId => FetchFailure::Retry,
-        _ => FetchFailure::from_error(code, leader_log_start),
-    }
 }
 
 async fn wait(until: Option<Instant>) {

@@ -22,6 +22,7 @@ use kuorum_metadata::rpc::inventory::{Inventory, StrayReport};
 use kuorum_metadata::{LogStates, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
+use kuorum_replication::pacing::Share;
 use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, StorageFailure};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -124,6 +125,7 @@ impl ReplicaManager {
             sinks,
             has_several_dirs: log_dirs.directories().len() > 1,
             committers: HashMap::new(),
+            pacers: HashMap::new(),
             disk_threads: Mutex::default(),
         };
         for (id, dir) in log_dirs.roots() {
@@ -134,6 +136,7 @@ impl ReplicaManager {
                 Arc::clone(&hosts.dependencies.metrics),
             );
             hosts.committers.insert(id, committer);
+            hosts.pacers.insert(id, Arc::default());
         }
         Arc::new(Self {
             set: ReplicaSet::new(hosts.me, log_dirs, defaults, THREADS),
@@ -221,6 +224,13 @@ impl ReplicaManager {
     pub fn snapshot_producers(&self, directory: DirectoryId, interval: Duration) {
         self.set
             .snapshot_producers(&self.hosts, directory, interval);
+    }
+
+    /// Returns the lowest share of time that background work has on any of the disks.
+    pub fn background_share(&self) -> Share {
+        let (pacers, now) = (self.hosts.pacers.values(), self.hosts.now());
+        let shares = pacers.map(|pacer| pacer.lock().share(now));
+        shares.min().unwrap_or_default()
     }
 
     /// How many replicas this broker holds.

@@ -30,8 +30,6 @@ use crate::replicas::replica_manager::ReplicaManager;
 const FILE: &str = "scrub-progress";
 /// The bytes of one read. A write may have to wait for it.
 const STEP_BYTES: u64 = 256 * 1024;
-/// The scrub rests this many times as long as it has read, so it slows down on a busy disk.
-const REST_FACTOR: u32 = 30;
 /// How long a broker runs before the scrub starts, and how often the position is saved.
 const MINUTE: Duration = Duration::from_secs(60);
 /// The longest pause, after which changed settings apply.
@@ -77,12 +75,12 @@ impl Progress {
     }
 }
 
-/// Returns how long to rest after a read of `bytes` that `took` so long. `None` means for ever.
-fn rest(bytes: u64, took: Duration, bytes_per_second: u64) -> Option<Duration> {
-    let by_rate = bytes
+/// Returns how long to rest after a read of `bytes`. `None` means for ever.
+fn rest(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
+    let micros = bytes
         .saturating_mul(1_000_000)
-        .checked_div(bytes_per_second)?;
-    Some(Duration::from_micros(by_rate).max(MINUTE.min(took * REST_FACTOR)))
+        .checked_div(bytes_per_second);
+    micros.map(Duration::from_micros)
 }
 
 /// The scrub of all of a broker's log directories.
@@ -153,7 +151,7 @@ impl Scrub {
 
     /// Continues or starts a pass. Returns `None` if the disk interrupts it.
     async fn pass(&self, id: DirectoryId, dir: &AnyDir, progress: &mut Progress) -> Option<()> {
-        self.pause(0, Duration::ZERO).await;
+        self.pause(0).await;
         let remaining = self.remaining(id, progress);
         let mut saved = self.clock.now().monotonic;
         for key in remaining {
@@ -165,7 +163,6 @@ impl Scrub {
             while end.is_none_or(|end| from < end) {
                 progress.position = Some((key, from));
                 self.publish(id, *progress);
-                let began = self.clock.now().monotonic;
                 let step = self.step(key, from, outcomes).await?;
                 outcomes = step.outcomes;
                 let now = self.clock.now().monotonic;
@@ -176,7 +173,7 @@ impl Scrub {
                     saved = now;
                     self.save(dir, *progress).await;
                 }
-                self.pause(step.bytes, now.since(began)).await;
+                self.pause(step.bytes).await;
             }
         }
         info!(
@@ -208,6 +205,10 @@ impl Scrub {
     }
 
     async fn step(&self, key: Key, from: Offset, mut outcomes: OutcomeCheck) -> Option<Step> {
+        if let Some(hosted) = self.replicas.get(key.0, key.1) {
+            hosted.pacing.admit(&self.clock).await;
+        }
+        // The replica may have been deleted during the pause.
         let Some(hosted) = self.replicas.get(key.0, key.1) else {
             return Some(Step::default());
         };
@@ -239,11 +240,11 @@ impl Scrub {
         })
     }
 
-    async fn pause(&self, bytes: u64, took: Duration) {
+    async fn pause(&self, bytes: u64) {
         let began = self.clock.now().monotonic;
         loop {
             let rate = self.setting("log.scrub.io.max.bytes.per.second", self.bytes_per_second);
-            let wanted = rest(bytes, took, rate).unwrap_or(Duration::MAX);
+            let wanted = rest(bytes, rate).unwrap_or(Duration::MAX);
             let left = wanted.saturating_sub(self.clock.now().monotonic.since(began));
             self.clock.sleep(left.min(POLL)).await;
             if left <= POLL {
@@ -297,18 +298,9 @@ mod tests {
     use crate::testing::{TestBroker, Topic, batch, topic_id};
 
     #[test]
-    fn the_rest_follows_the_rate_and_the_disk() {
-        let ms = Duration::from_millis;
-        // Bytes, duration of the read, rate, rest.
-        let rows = [
-            (1_000, 0, 10_000, Some(100)),
-            (1_000, 10, 10_000, Some(300)),
-            (1_000, 900_000, 10_000, Some(60_000)),
-            (0, 0, 0, None),
-        ];
-        for (bytes, took, rate, expected) in rows {
-            assert_eq!(rest(bytes, ms(took), rate), expected.map(ms));
-        }
+    fn the_rest_follows_the_rate() {
+        assert_eq!(rest(1_000, 10_000), Some(Duration::from_millis(100)));
+        assert_eq!(rest(0, 0), None);
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 import { h } from '../lib/dom.js'
 import { counted, number, words } from '../lib/format.js'
 import { icon } from './icons.js'
-import { loaded, prose } from './panel.js'
+import { loaded, notice, prose } from './panel.js'
 
 const SAMPLES = 5
 
@@ -44,6 +44,12 @@ export const reasonList = reasons =>
     ),
   )
 
+/**
+ * Shown outside the folded notes, because whoever replaces a disk waits for it.
+ * @param {{sample: string[]}} note
+ */
+const copyProgress = note => notice('info', `Copying: ${note.sample.join('; ')}`)
+
 /** @param {import('../lib/source.js').Source<Api.Health>} source */
 export const healthCard = source =>
   h(
@@ -68,6 +74,7 @@ export const healthCard = source =>
           ),
         ),
         reasons.length > 0 && reasonList(reasons),
+        notes.filter(({ code }) => code === 'REPLICAS_COPYING').map(copyProgress),
         notes.length > 0 &&
           h(
             'details.notes',

@@ -9,6 +9,7 @@ use kuorum_protocol::record::{HEADER_SIZE, batches};
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
+use kuorum_replication::pacing::{CatchUp, Share};
 use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, UnvalidatedRead};
 
 use super::{Effects, LeaderHint, Partition, ReadError, RemotePart, Role};
@@ -89,6 +90,9 @@ pub struct ReadOutcome {
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
+    /// Set for a replica outside the ISR that lacks records. The caller lowers the share to that of
+    /// the disk.
+    pub catch_up: Option<CatchUp>,
     /// The consumer should read from this follower instead. `records` is empty then.
     pub read_replica: Option<BrokerId>,
 }
@@ -279,7 +283,20 @@ impl<D: Dir, T> Partition<D, T> {
         if spec.allows_zero_copy() {
             plan = plan.map(ReadPlan::unread);
         }
-        Ok(planned(self.read_outcome(spec.reader, until, None), plan))
+        let mut outcome = self.read_outcome(spec.reader, until, None);
+        outcome.catch_up = self.catch_up(&spec, now);
+        Ok(planned(outcome, plan))
+    }
+
+    fn catch_up(&self, spec: &ReadSpec, now: Now) -> Option<CatchUp> {
+        let (Reader::Replica { broker, .. }, Some(leader)) = (spec.reader, self.leader()) else {
+            return None;
+        };
+        (!self.known.isr.contains(&broker)).then(|| CatchUp {
+            remaining_bytes: self.log.bytes_after(spec.from),
+            share: (leader.may_pace(broker, now.monotonic) && !self.is_damaged())
+                .then_some(Share::FULL),
+        })
     }
 
     fn plan_remote_read(&self, isolation: Isolation) -> PlannedRead<D> {
@@ -612,6 +629,7 @@ impl<D: Dir, T> Partition<D, T> {
             diverging,
             aborted: Vec::new(),
             read_replica: None,
+            catch_up: None,
             is_in_sync: match reader {
                 Reader::Replica { broker, .. } => self.known.isr.contains(&broker),
                 Reader::Consumer { .. } => false,

@@ -135,6 +135,12 @@ message! {
         /// Kuorum's own field, for followers only: the offset below which compaction may have
         /// removed tombstones and transaction markers. The tag is far above those that Kafka uses.
         purged_offset: i64 [12..] tag 19317,
+        /// Kuorum's own field, for followers outside the ISR: about how many bytes the leader has
+        /// from the fetch offset on.
+        remaining_bytes: i64 [12..] tag 19318,
+        /// Kuorum's own field: the percentage of the time in which such a follower may fetch, or 0
+        /// if it must not be paced.
+        copy_share: i8 [12..] tag 19319,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         /// A closer replica to fetch from; −1 for none (KIP-392).

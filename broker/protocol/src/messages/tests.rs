@@ -102,8 +102,8 @@ fn normalised(debug: &str) -> String {
             "",
         )
         .replace(", partition_max_bytes: 0", "")
-        // Only this crate has this tagged field, which is not sent while it is zero.
-        .replace(", purged_offset: 0", "")
+        // Only this crate has these tagged fields, which are not sent while they are zero.
+        .replace(", purged_offset: 0, remaining_bytes: 0, copy_share: 0", "")
         // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
         .replace("unknown_tagged_fields: {} ", "")

@@ -114,6 +114,21 @@ fn a_leader_that_is_cut_off_during_an_expansion_is_isolated() {
 }
 
 #[test]
+fn only_a_follower_that_nothing_depends_on_may_be_paced() {
+    for (story, isr, min_isr, from, may_pace) in [
+        ("a third copy", &[1, 2][..], 2, 0, true),
+        ("in sync, though behind", &[1, 2, 3], 2, 0, false),
+        ("joining", &[1, 2], 2, 10, false),
+        ("a second copy", &[1], 1, 0, false),
+        ("below the minimum", &[1, 2], 3, 0, false),
+    ] {
+        let mut leader = leader(isr, min_isr);
+        let _ = fetch(&mut leader, F3, from, 40);
+        assert_eq!(leader.may_pace(F3, at(40)), may_pace, "{story}");
+    }
+}
+
+#[test]
 fn high_watermark_rows() {
     struct Row {
         story: &'static str,

@@ -168,6 +168,7 @@ impl Download<'_> {
         archive
             .throttle(self.limit, reader::RATE, file, bytes)
             .await;
+        self.hosted.pacing.admit(&archive.clock).await;
     }
 }
 

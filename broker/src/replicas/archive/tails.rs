@@ -18,7 +18,7 @@ use crate::replicas::hosted::Hosted;
 
 /// A partition with more stable bytes than this outside the archive, and more than two chunks,
 /// must upload chunks first. Otherwise the first point would upload the whole history again.
-const MAX_BACKLOG_BYTES: u64 = 1024 * 1024 * 1024;
+pub(super) const MAX_BACKLOG_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long a new partition may take to get its log.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the metadata may take to show the deletion that made a partition fail.

@@ -11,15 +11,19 @@ use kuorum_archive::{Aborted, ArchiveError, ChunkRef, ChunkWriter, Manifest, Sto
 use kuorum_metadata::archive::{ChunkSummary, RemoteLog};
 use kuorum_partition::PlannedUpload;
 use kuorum_protocol::{Offset, record};
-use kuorum_storage::ProducerStates;
+use kuorum_storage::{ProducerStates, SpaceLevel};
+use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::schedule::{Failure, Schedule};
+use super::tails::MAX_BACKLOG_BYTES;
 use super::{Archive, local};
 use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
 
 const MAX_UPLOAD_TIME: Duration = Duration::from_secs(59 * 60);
+/// A long upload stops yielding, because it may hold up compaction and must end in time.
+const MAX_PACED_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(archive: Arc<Archive>) {
     let schedule = Schedule {
@@ -52,6 +56,7 @@ async fn upload_next(
             Some(plan)
         });
         let Some(plan) = plan else {
+            hosted.pacing.finish_uploads();
             break;
         };
         let job = Job {
@@ -60,6 +65,7 @@ async fn upload_next(
             limit,
             hosted: &hosted,
             plan: &plan,
+            began: Instant::now(),
         };
         let outcome = tokio::time::timeout(MAX_UPLOAD_TIME, Box::pin(job.run())).await;
         let outcome = outcome.map_err(|_| "the upload did not finish within an hour".to_owned())?;
@@ -96,6 +102,7 @@ struct Job<'a> {
     limit: &'a RateLimit,
     hosted: &'a Arc<Hosted>,
     plan: &'a PlannedUpload,
+    began: Instant,
 }
 
 impl Job<'_> {
@@ -239,6 +246,7 @@ impl Job<'_> {
             let room = plan.chunk_bytes - writer.size();
             let batches = local::read_up_to(hosted, writer.end(), until, room).await?;
             self.throttle(batches.len()).await;
+            self.pace(writer.end(), batches.len()).await;
             if let Some(states) = &mut states {
                 let now = self.archive.clock.wall();
                 record::batches(&batches)
@@ -302,6 +310,24 @@ impl Job<'_> {
         let mut aborted = self.store.chunk_index(&chunk).await?.aborted;
         aborted.retain(|it| it.last_offset < until);
         Ok(aborted)
+    }
+
+    /// Yields to writes after reading `bytes` at offset `from`, unless the upload is urgent.
+    async fn pace(&self, from: Offset, bytes: usize) {
+        let (hosted, clock) = (self.hosted, &self.archive.clock);
+        let remaining = hosted.with(|partition, _| partition.log().bytes_after(from));
+        let now = clock.now().monotonic;
+        let is_urgent = hosted
+            .pacing
+            .uploaded(bytes as u64, remaining, now)
+            .is_behind()
+            || remaining > MAX_BACKLOG_BYTES
+            || self.began.elapsed() > MAX_PACED_TIME
+            || self.plan.damaged_at.is_some()
+            || hosted.space().level() >= SpaceLevel::Low;
+        if !is_urgent {
+            hosted.pacing.admit(clock).await;
+        }
     }
 
     async fn throttle(&self, bytes: usize) {

@@ -1,15 +1,18 @@
 //! Applies the cleaner's [`Policy`] to one pass: observes the broker, and sleeps.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
-use kuorum_storage::Pace;
+use kuorum_storage::{Pace, SpaceLevel};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::policy::{Backlog, Pause, Policy, Step};
 use crate::metrics::Metrics;
+use crate::replicas::hosted::Hosted;
+use crate::replicas::pacing::Pacing;
 
 /// How often the backlog is measured and the rate limit is read during a pass.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +32,8 @@ pub(super) struct Pacer<'a> {
     measured_at: Monotonic,
     step_began: Monotonic,
     step_bytes: u64,
-    yields: bool,
+    /// The replica that is being cleaned.
+    replica: Option<Arc<Hosted>>,
 }
 
 impl<'a> Pacer<'a> {
@@ -45,7 +49,7 @@ impl<'a> Pacer<'a> {
         policy.begin_pass(backlog());
         metrics.cleaner_behind.set(policy.is_behind().into());
         let now = clock.now().monotonic;
-        let mut pacer = Self {
+        Self {
             policy,
             bytes_per_second: limit(),
             limit,
@@ -56,10 +60,20 @@ impl<'a> Pacer<'a> {
             measured_at: now,
             step_began: now,
             step_bytes: 0,
-            yields: false,
-        };
-        pacer.observe(now);
-        pacer
+            replica: None,
+        }
+    }
+
+    /// Paces the work that follows by the disk of `replica`.
+    pub(super) fn begin_log(&mut self, replica: &Arc<Hosted>) {
+        self.replica = Some(Arc::clone(replica));
+    }
+
+    /// Returns `None` while the cleaner must not yield.
+    fn pacing(&self) -> Option<&Pacing> {
+        let replica = self.replica.as_ref()?;
+        let is_urgent = self.policy.is_behind() || replica.space().level() >= SpaceLevel::Low;
+        (!is_urgent).then_some(&replica.pacing)
     }
 
     /// Ends the pass.
@@ -75,9 +89,6 @@ impl<'a> Pacer<'a> {
             policy.note_backlog((self.backlog)());
             metrics.cleaner_behind.set(policy.is_behind().into());
         }
-        let written = metrics.bytes_in.get() + metrics.replication_bytes_in.get();
-        policy.note_written(written, now);
-        self.yields = policy.yields(now);
     }
 
     /// Sleeps for `pause`, or until the broker stops or the rate limit changes.
@@ -107,7 +118,10 @@ impl Pace for &mut Pacer<'_> {
             took: now.since(self.step_began),
             bytes: self.step_bytes,
         };
-        let pause = match step.pause(self.yields, self.bytes_per_second) {
+        let yielding = self
+            .pacing()
+            .and_then(|pacing| pacing.pause(self.clock.now()));
+        let pause = match step.pause(yielding, self.bytes_per_second) {
             None => return Ok(()),
             Some(Pause::Throttle(pause)) => pause,
             Some(Pause::Yield(pause)) => {
@@ -123,7 +137,8 @@ impl Pace for &mut Pacer<'_> {
     }
 
     fn is_yielding(&self) -> bool {
-        self.yields
+        let now = self.clock.now().monotonic;
+        self.pacing().is_some_and(|pacing| pacing.has_writes(now))
     }
 }
 

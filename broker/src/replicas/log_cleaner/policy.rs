@@ -1,21 +1,11 @@
 //! Decides how fast the log cleaner works. Does no I/O and reads no clock.
 //!
-//! The cleaner yields while records arrive: it works in short steps and pauses between them. It
-//! runs at full speed on a quiet broker, and when it is behind.
+//! The cleaner pauses with all other background work on a disk, unless it is behind.
 
 use std::time::Duration;
 
-use kuorum_protocol::Monotonic;
-
-/// The broker counts as quiet once nothing was written for this long.
-const QUIET_AFTER: Duration = Duration::from_secs(5);
-/// How long a yielding cleaner works before it pauses. A write that needs the same core or disk is
-/// delayed by about this much.
+/// The least work between two pauses, so that a pass ends even if the clock stands still.
 const WORK_STEP: Duration = Duration::from_micros(300);
-/// A yielding cleaner pauses this many times as long as it worked. A busy disk or CPU lengthens the
-/// steps, and so the pauses.
-const PAUSE_FACTOR: u32 = 9;
-const MAX_YIELD: Duration = Duration::from_millis(100);
 /// The shortest pause for the rate limit.
 const MIN_THROTTLE: Duration = Duration::from_millis(10);
 /// Growth of the backlog by this many bytes is not significant.
@@ -35,9 +25,6 @@ pub(super) struct Backlog {
 /// What the cleaner has observed, across passes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Policy {
-    /// The total of bytes written to this broker, and when it last changed.
-    written: u64,
-    written_at: Option<Monotonic>,
     /// The backlog at the start of the latest pass.
     pass_backlog: u64,
     /// The backlog at the start of the latest pass that the cleaner began without losing ground.
@@ -69,25 +56,9 @@ impl Policy {
         self.is_disk_full = backlog.disk_used_percent >= FULL_PERCENT;
     }
 
-    /// Notes the total of bytes that producers and leaders have sent to this broker.
-    pub(super) fn note_written(&mut self, total: u64, now: Monotonic) {
-        if total != self.written {
-            self.written = total;
-            self.written_at = Some(now);
-        }
-    }
-
     /// Whether compaction is too urgent to yield.
     pub(super) fn is_behind(&self) -> bool {
         self.has_grown || self.is_disk_full
-    }
-
-    /// Whether the cleaner yields to writes at `now`.
-    pub(super) fn yields(&self, now: Monotonic) -> bool {
-        !self.is_behind()
-            && self
-                .written_at
-                .is_some_and(|at| now.since(at) < QUIET_AFTER)
     }
 }
 
@@ -107,12 +78,12 @@ pub(super) enum Pause {
 }
 
 impl Step {
-    /// Returns the pause that is due after this work, if any. The rate limit always applies.
-    pub(super) fn pause(self, yields: bool, bytes_per_second: f64) -> Option<Pause> {
+    /// Returns the pause that is due after this work, if any. `yielding` is the pause of the disk's
+    /// background work. The rate limit always applies.
+    pub(super) fn pause(self, yielding: Option<Duration>, bytes_per_second: f64) -> Option<Pause> {
         let allowed = Duration::try_from_secs_f64(self.bytes as f64 / bytes_per_second);
         let ahead = allowed.unwrap_or_default().saturating_sub(self.took);
-        if yields && self.took >= WORK_STEP {
-            let pause = (self.took * PAUSE_FACTOR).min(MAX_YIELD);
+        if let Some(pause) = yielding.filter(|_| self.took >= WORK_STEP) {
             return Some(match ahead > pause {
                 true => Pause::Throttle(ahead),
                 false => Pause::Yield(pause),
@@ -126,43 +97,33 @@ impl Step {
 mod tests {
     use super::*;
 
-    fn at(seconds: u64) -> Monotonic {
-        Monotonic(Duration::from_secs(seconds))
-    }
-
     #[test]
     #[rustfmt::skip] // Keeps the table's layout.
     fn the_cleaner_yields_to_writes_unless_it_is_behind() {
-        // Columns: the backlogs in MiB, one list per pass; how full the disk is; the seconds since
-        // the last write; and whether the cleaner yields at the end.
+        // Columns: the backlogs in MiB, one list per pass; how full the disk is; and whether
+        // the cleaner yields at the end.
         type Passes = &'static [&'static [u64]];
-        let rows: [(&str, Passes, u64, Option<u64>, bool); 14] = [
-            ("nothing was ever written",   &[&[1_000]],                           50, None,    false),
-            ("the writes have stopped",    &[&[1_000]],                           50, Some(5), false),
-            ("others write",               &[&[1_000]],                           50, Some(4), true),
-            ("a large log becomes due",    &[&[0], &[90_000, 90_000]],            50, Some(0), true),
-            ("a steady backlog",           &[&[900, 1_800], &[900, 1_800]],       50, Some(0), true),
-            ("a small backlog triples",    &[&[10], &[20], &[30]],                50, Some(0), true),
-            ("it doubles within a pass",   &[&[1_000, 1_500, 2_100]],             50, Some(0), false),
-            ("it grows from pass to pass", &[&[1_000], &[1_500], &[2_100]],       50, Some(0), false),
-            ("it grows, but not steadily", &[&[900], &[1_500], &[1_400], &[2_100]], 50, Some(0), true),
-            ("it is catching up",          &[&[1_000, 3_000], &[2_000], &[1_500]], 50, Some(0), false),
-            ("it has caught up",           &[&[1_000, 3_000], &[2_000], &[1_000]], 50, Some(0), true),
-            ("new work after catching up", &[&[1_000, 3_000], &[0], &[5_000]],    50, Some(0), true),
-            ("the disk has room",          &[&[1_000]],                           89, Some(0), true),
-            ("the disk is getting full",   &[&[1_000]],                           90, Some(0), false),
+        let rows: [(&str, Passes, u64, bool); 11] = [
+            ("a large log becomes due",    &[&[0], &[90_000, 90_000]],            50, true),
+            ("a steady backlog",           &[&[900, 1_800], &[900, 1_800]],       50, true),
+            ("a small backlog triples",    &[&[10], &[20], &[30]],                50, true),
+            ("it doubles within a pass",   &[&[1_000, 1_500, 2_100]],             50, false),
+            ("it grows from pass to pass", &[&[1_000], &[1_500], &[2_100]],       50, false),
+            ("it grows, but not steadily", &[&[900], &[1_500], &[1_400], &[2_100]], 50, true),
+            ("it is catching up",          &[&[1_000, 3_000], &[2_000], &[1_500]], 50, false),
+            ("it has caught up",           &[&[1_000, 3_000], &[2_000], &[1_000]], 50, true),
+            ("new work after catching up", &[&[1_000, 3_000], &[0], &[5_000]],    50, true),
+            ("the disk has room",          &[&[1_000]],                           89, true),
+            ("the disk is getting full",   &[&[1_000]],                           90, false),
         ];
-        for (name, passes, disk_used_percent, quiet_for, yields) in rows {
+        for (name, passes, disk_used_percent, yields) in rows {
             let mut policy = Policy::default();
             let backlog = |mib: &u64| Backlog { bytes: mib << 20, disk_used_percent };
             for pass in passes {
                 policy.begin_pass(backlog(&pass[0]));
                 pass[1..].iter().for_each(|mib| policy.note_backlog(backlog(mib)));
             }
-            let total = u64::from(quiet_for.is_some());
-            policy.note_written(total, at(100 - quiet_for.unwrap_or(0)));
-            policy.note_written(total, at(100));
-            assert_eq!(policy.yields(at(100)), yields, "{name}");
+            assert_eq!(!policy.is_behind(), yields, "{name}");
         }
     }
 
@@ -171,13 +132,11 @@ mod tests {
     fn a_pause_follows_the_work_and_keeps_the_rate_limit() {
         let micros = Duration::from_micros;
         let (yielding, throttled) = (|n| Some(Pause::Yield(micros(n))), |n| Some(Pause::Throttle(micros(n))));
-        // Columns: whether it yields, the microseconds and bytes of the step, the limit, the pause.
+        // Columns: whether the disk pauses, the microseconds and bytes of the step, the limit, the pause.
         let rows = [
             ("full speed",             false, 900_000, 1_000, f64::MAX, None),
             ("a step is under way",    true,  299,     1_000, f64::MAX, None),
-            ("a step is over",         true,  300,     1_000, f64::MAX, yielding(2_700)),
-            ("the disk is busy",       true,  5_000,   1_000, f64::MAX, yielding(45_000)),
-            ("the disk stalled",       true,  900_000, 1_000, f64::MAX, yielding(100_000)),
+            ("a step is over",         true,  300,     1_000, f64::MAX, yielding(9_000)),
             ("above the limit",        false, 1_000,   1_000, 2e3,      throttled(499_000)),
             ("barely above it",        false, 495_000, 1_000, 2e3,      None),
             ("the limit is stricter",  true,  1_000,   1_000, 2e3,      throttled(499_000)),
@@ -185,7 +144,7 @@ mod tests {
             ("a limit of 0 is none",   false, 1_000,   1_000, 0.0,      None),
         ];
         for (name, yields, took, bytes, limit, pause) in rows {
-            assert_eq!(Step { took: micros(took), bytes }.pause(yields, limit), pause, "{name}");
+            assert_eq!(Step { took: micros(took), bytes }.pause(yields.then_some(micros(9_000)), limit), pause, "{name}");
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Runs up to `num.replica.fetchers` fetchers for each leader, and divides the replicas among them.
+//! Runs up to `num.replica.fetchers` fetchers for each leader and [`FetchClass`], and divides the
+//! replicas among them.
 //!
-//! Invariant: a replica belongs to one fetcher. It moves only when its leader or the number of
-//! fetchers changes.
+//! Invariant: a replica belongs to one fetcher. It moves when its leader or the number of fetchers
+//! changes, and between two of its fetches when its class changes.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage};
 use kuorum_partition::replica_set::Key;
 use kuorum_process::{Supervisor, descriptors};
 use kuorum_protocol::{BrokerId, LeaderEpoch};
+use kuorum_replication::fetch_class::FetchClass;
 use kuorum_transport::{BrokerDialer, Clock};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -76,14 +79,32 @@ pub struct Fetchers {
 struct State {
     /// The value of `num.replica.fetchers`.
     configured: usize,
-    /// How many of those may run.
-    per_leader: usize,
+    per_leader: Counts,
     addresses: HashMap<BrokerId, Arc<Mutex<String>>>,
-    leaders: BTreeMap<BrokerId, Vec<Fetcher>>,
+    leaders: BTreeMap<BrokerId, BTreeMap<usize, Fetcher>>,
     following: BTreeMap<Key, Assignment>,
     /// The last session id of each stopped fetcher, by leader and index. Its successor continues
     /// from there, because the leader ignores lower ids.
     last_sessions: HashMap<(BrokerId, usize), i32>,
+}
+
+/// How many fetchers of each class may run for one leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Counts {
+    small: usize,
+    bulk: usize,
+}
+
+impl Counts {
+    const ONE: Self = Self { small: 1, bulk: 0 };
+
+    /// Returns the indexes of the fetchers that take replicas of `class`.
+    fn indexes(self, class: FetchClass) -> Range<usize> {
+        match class {
+            FetchClass::Bulk if self.bulk > 0 => self.small..self.small + self.bulk,
+            FetchClass::Bulk | FetchClass::Small => 0..self.small,
+        }
+    }
 }
 
 /// A running fetcher. Dropping this stops it.
@@ -106,7 +127,10 @@ struct Assignment {
 impl State {
     fn unassign(&mut self, key: Key) -> Option<Assignment> {
         let assignment = self.following.remove(&key)?;
-        let fetcher = &mut self.leaders.get_mut(&assignment.leader)?[assignment.fetcher];
+        let fetcher = self
+            .leaders
+            .get_mut(&assignment.leader)?
+            .get_mut(&assignment.fetcher)?;
         fetcher.replicas -= 1;
         fetcher.shared.fetches.lock().leave(key);
         fetcher.shared.wake.notify_one();
@@ -136,7 +160,7 @@ impl Fetchers {
             stop,
             state: RwLock::new(State {
                 configured: 1,
-                per_leader: 1,
+                per_leader: Counts::ONE,
                 ..State::default()
             }),
         }
@@ -155,7 +179,7 @@ impl Fetchers {
     }
 
     /// Applies `num.replica.fetchers`. If the number changes, all replicas are divided anew.
-    pub fn configure(&self, image: &MetadataImage) {
+    pub fn configure(self: &Arc<Self>, image: &MetadataImage) {
         let configured = image.live_number(
             self.membership.id,
             "num.replica.fetchers",
@@ -165,7 +189,12 @@ impl Fetchers {
         let per_leader = allowed(configured, level, descriptors::for_connections());
         let state = &mut *self.state.write();
         if (configured, per_leader) != (state.configured, state.per_leader) {
-            info!(configured, per_leader, "applying num.replica.fetchers");
+            info!(
+                configured,
+                per_leader = per_leader.small,
+                bulk = per_leader.bulk,
+                "applying num.replica.fetchers"
+            );
         }
         state.configured = configured;
         if std::mem::replace(&mut state.per_leader, per_leader) == per_leader {
@@ -174,11 +203,10 @@ impl Fetchers {
         let keys: Vec<Key> = state.following.keys().copied().collect();
         let all: Vec<_> = keys.iter().filter_map(|key| state.unassign(*key)).collect();
         for (leader, fetchers) in &mut state.leaders {
-            for (index, surplus) in fetchers.iter().enumerate().skip(per_leader) {
+            for (index, surplus) in fetchers.split_off(&per_leader.small) {
                 let session = surplus.shared.fetches.lock().session();
                 state.last_sessions.insert((*leader, index), session);
             }
-            fetchers.truncate(per_leader);
         }
         for one in all {
             self.assign(state, &one.hosted, one.leader, one.epoch);
@@ -188,12 +216,22 @@ impl Fetchers {
     /// Starts fetching the replica `hosted` from `leader` in leader epoch `epoch`. If the epoch is
     /// new, the replica is fetched at once, even if a request from the previous epoch is still in
     /// flight.
-    pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
+    pub fn follow(self: &Arc<Self>, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
         self.assign(&mut self.state.write(), hosted, leader, epoch);
     }
 
+    /// Moves replicas whose class has changed to a fetcher of that class.
+    pub(super) fn reassign(self: &Arc<Self>, keys: impl Iterator<Item = Key>) {
+        let state = &mut *self.state.write();
+        for key in keys {
+            if let Some(old) = state.unassign(key) {
+                self.assign(state, &old.hosted, old.leader, old.epoch);
+            }
+        }
+    }
+
     fn assign(
-        &self,
+        self: &Arc<Self>,
         state: &mut State,
         hosted: &Arc<Hosted>,
         leader: BrokerId,
@@ -204,10 +242,11 @@ impl Fetchers {
             Some(known) if known.leader == leader => known.fetcher,
             _ => {
                 state.unassign(key);
-                self.choose_fetcher(state, leader)
+                let class = hosted.classifier.lock().class();
+                self.choose_fetcher(state, leader, class)
             }
         };
-        let shared = &state.leaders[&leader][fetcher].shared;
+        let shared = &state.leaders[&leader][&fetcher].shared;
         shared.fetches.lock().follow(key, Arc::clone(hosted), epoch);
         hosted.set_fetcher(Some(Arc::clone(&shared.wake)));
         shared.wake.notify_one();
@@ -223,24 +262,39 @@ impl Fetchers {
     /// Counts one more replica for the leader's least loaded fetcher, starting it if necessary, and
     /// returns its index. Kafka goes by the partition number, which gives a single fetcher all of a
     /// leader's partitions of a topic when there are as many fetchers as brokers.
-    fn choose_fetcher(&self, state: &mut State, leader: BrokerId) -> usize {
+    fn choose_fetcher(
+        self: &Arc<Self>,
+        state: &mut State,
+        leader: BrokerId,
+        class: FetchClass,
+    ) -> usize {
         let fetchers = state.leaders.entry(leader).or_default();
-        let load = |index: &usize| fetchers.get(*index).map_or(0, |it| it.replicas);
-        let index = (0..state.per_leader).min_by_key(load).unwrap_or(0);
-        if index == fetchers.len() {
+        let load = |index: &usize| fetchers.get(index).map_or(0, |it| it.replicas);
+        let index = state
+            .per_leader
+            .indexes(class)
+            .min_by_key(load)
+            .unwrap_or(0);
+        let fetcher = fetchers.entry(index).or_insert_with(|| {
             let follower = self.membership.id;
             let last = state.last_sessions.remove(&(leader, index));
             let shared = Shared {
                 leader,
                 client_id: FetcherId { follower, index }.client_id(),
+                class: Mutex::default(),
                 wake: Arc::default(),
                 fetches: Mutex::new(last.map(FetcherSession::after).unwrap_or_default()),
                 address: Arc::clone(state.addresses.entry(leader).or_default()),
                 reachability: Mutex::default(),
             };
-            fetchers.push(self.start(Arc::new(shared), index));
+            self.start(Arc::new(shared), index)
+        });
+        if fetcher.replicas == 0 {
+            *fetcher.shared.class.lock() = (state.per_leader.bulk > 0).then_some(class);
+            // The leader may have closed an unused connection, which does not make it unreachable.
+            fetcher.shared.reachability.lock().last = None;
         }
-        fetchers[index].replicas += 1;
+        fetcher.replicas += 1;
         index
     }
 
@@ -254,7 +308,7 @@ impl Fetchers {
     pub fn close(&self) {
         let mut state = self.state.write();
         state.following.clear();
-        for fetcher in std::mem::take(&mut state.leaders).into_values().flatten() {
+        for (_, fetcher) in std::mem::take(&mut state.leaders).into_values().flatten() {
             *fetcher.shared.fetches.lock() = FetcherSession::default();
         }
     }
@@ -268,7 +322,7 @@ impl Fetchers {
     pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.read();
         let lost = state.leaders.iter().filter_map(|(leader, fetchers)| {
-            let in_use = fetchers.iter().filter(|it| it.replicas > 0);
+            let in_use = fetchers.values().filter(|it| it.replicas > 0);
             let since =
                 in_use.filter_map(|it| it.shared.reachability.lock().recently_unreachable());
             Some((*leader, since.min()?))
@@ -279,12 +333,16 @@ impl Fetchers {
     /// Whether `leader` has responded to any fetcher within the last `within`.
     pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
         let state = self.state.read();
-        let fetchers = state.leaders.get(&leader).into_iter().flatten();
+        let fetchers = state
+            .leaders
+            .get(&leader)
+            .into_iter()
+            .flat_map(BTreeMap::values);
         let mut heard = fetchers.filter_map(|it| it.shared.reachability.lock().heard);
         heard.any(|at| at.elapsed() < within)
     }
 
-    fn start(&self, shared: Arc<Shared>, index: usize) -> Fetcher {
+    fn start(self: &Arc<Self>, shared: Arc<Shared>, index: usize) -> Fetcher {
         let thread = self.limits.own_threads.then(|| {
             RuntimeThread::start(&format!("fetcher-{}-{index}", shared.leader))
                 .inspect_err(|cause| warn!(%cause, "a replica fetcher gets no thread of its own"))
@@ -313,35 +371,41 @@ impl Fetchers {
 }
 
 /// Returns how many fetchers may run for each leader at this level of `kuorum.version`.
-fn allowed(configured: usize, level: i16, max_connections: usize) -> usize {
+fn allowed(configured: usize, level: i16, max_connections: usize) -> Counts {
     // An older leader keeps one session per follower, so several fetchers would end each other's
     // sessions. Until the level is raised, any leader may be rolled back to such a version.
     if level < INTEGRITY_LEVEL {
-        return 1;
+        return Counts::ONE;
     }
-    configured
-        .min(max_connections / CONNECTIONS_PER_FETCHER)
-        .clamp(1, MAX_FETCHERS)
+    let most = (max_connections / CONNECTIONS_PER_FETCHER).clamp(1, MAX_FETCHERS);
+    let bulk = configured.max(1).min(most / 2);
+    Counts {
+        small: bulk.max(1),
+        bulk,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use kuorum_metadata::record::{ConfigResource, MetadataRecord};
+    use kuorum_protocol::Monotonic;
+    use kuorum_replication::fetch_class::ResponseSize;
 
     use super::*;
     use crate::testing::{ME, TestBroker, Topic, leader_change, records_of};
 
     #[test]
     fn how_many_fetchers_may_run() {
-        for row @ (configured, level, connections, expected) in [
-            (1, 4, 500_000, 1),
-            (8, 4, 500_000, 8),
-            (8, 3, 500_000, 1),
-            (1_000_000, 4, 500_000, 64),
-            (8, 4, 512, 4),
-            (8, 4, 50, 1),
+        for row @ (configured, level, connections, small, bulk) in [
+            (1, 4, 500_000, 1, 1),
+            (8, 4, 500_000, 8, 8),
+            (8, 3, 500_000, 1, 0),
+            (1_000_000, 4, 500_000, 32, 32),
+            (8, 4, 512, 2, 2),
+            (8, 4, 50, 1, 0),
         ] {
-            assert_eq!(allowed(configured, level, connections), expected, "{row:?}");
+            let found = allowed(configured, level, connections);
+            assert_eq!(found, Counts { small, bulk }, "{row:?}");
         }
     }
 
@@ -362,6 +426,43 @@ mod tests {
             "broker-1-fetcher-64",
         ] {
             assert_eq!(FetcherId::parse(other), None, "{other}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_replica_is_with_one_fetcher_of_its_class_from_level_four() {
+        let broker = TestBroker::with(&[]).await;
+        broker.fetchers.stop.cancel();
+        let topic = Topic {
+            replicas: &[2, 1],
+            ..Topic::default()
+        };
+        broker.apply_metadata(records_of(&topic)).await;
+        let hosted = broker.services.replicas.all().remove(0);
+        for row @ (level, backlog_bytes, index) in [(3, 1 << 30, 0), (4, 1 << 30, 1), (4, 0, 0)] {
+            let name = KUORUM_VERSION.to_owned();
+            broker
+                .apply_metadata(vec![MetadataRecord::FeatureLevel { name, level }])
+                .await;
+            let response = ResponseSize {
+                bytes: 0,
+                first_batch_bytes: 0,
+                backlog_bytes,
+            };
+            hosted
+                .classifier
+                .lock()
+                .observe(response, Monotonic::default());
+            broker.fetchers.reassign([hosted.key()].into_iter());
+            let state = broker.fetchers.state.read();
+            let fetchers = state.leaders[&BrokerId(2)].iter();
+            let owners =
+                fetchers.filter(|(_, fetcher)| fetcher.shared.fetches.lock().follows(hosted.key()));
+            assert_eq!(
+                Vec::from_iter(owners.map(|(index, _)| *index)),
+                [index],
+                "{row:?}"
+            );
         }
     }
 
@@ -403,7 +504,7 @@ mod tests {
             let mut found = Vec::new();
             for Fetcher {
                 shared, replicas, ..
-            } in state.leaders.values().flatten()
+            } in state.leaders.values().flat_map(BTreeMap::values)
             {
                 let mut fetches = shared.fetches.lock();
                 let keys = state.following.keys().filter(|key| fetches.follows(**key));

@@ -80,6 +80,11 @@ impl<R> FetcherSession<R> {
         self.session
     }
 
+    /// Whether a request of an earlier session may still bring records for the partition.
+    pub(super) fn is_awaited(&self, key: Key) -> bool {
+        self.earlier.values().any(|open| open.contains_key(&key))
+    }
+
     pub(super) fn any_open(&self) -> bool {
         !self.open.is_empty()
     }

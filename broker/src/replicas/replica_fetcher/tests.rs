@@ -1,9 +1,11 @@
 //! How a leader's response affects each of its partitions. The tests supply the responses, without
 //! a connection.
 
+use bytes::Bytes;
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
-use kuorum_protocol::messages::fetch::FetchableTopicResponse;
+use kuorum_protocol::Timestamp;
+use kuorum_protocol::messages::fetch::{FetchableTopicResponse, PartitionData};
 use kuorum_protocol::record::batch::BatchMut;
 use kuorum_storage::journal::JournalOptions;
 use kuorum_transport::SystemNetwork;
@@ -47,12 +49,13 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     let shared = Shared {
         leader: BrokerId(2),
         client_id: String::new(),
+        class: Mutex::new(Some(FetchClass::Small)),
         wake,
         fetches: Mutex::new(fetches),
         address: Arc::default(),
         reachability: Mutex::default(),
     };
-    LeaderFetcher::new(&fetchers, Arc::new(shared))
+    LeaderFetcher::new(&Arc::new(fetchers), Arc::new(shared))
 }
 
 fn due_requests_at(fetcher: &mut LeaderFetcher, now: Now) -> DueRequests {
@@ -143,6 +146,59 @@ fn places(broker: &TestBroker) -> Vec<(i64, i64)> {
     hosted
         .map(|hosted| place(hosted.expect("it is hosted")))
         .collect()
+}
+
+#[tokio::test]
+async fn a_copy_changes_to_a_bulk_fetcher_and_pauses_as_its_leader_asks() {
+    let topic = Topic {
+        partitions: 3,
+        replicas: &[2, 1],
+        ..Topic::default()
+    };
+    let broker = TestBroker::with(&[topic]).await;
+    let mut fetcher = fetcher(&broker, 3);
+    let asked = due_requests(&mut fetcher).await.fetches;
+    // An in-sync replica, a paced copy and an urgent one.
+    let parts = [(0, 0, 0), (1, 1 << 30, 50), (2, 1 << 30, 0)];
+    let parts = parts.map(
+        |(partition_index, remaining_bytes, copy_share)| PartitionData {
+            partition_index,
+            high_watermark: remaining_bytes.min(100),
+            remaining_bytes,
+            copy_share,
+            ..PartitionData::default()
+        },
+    );
+    let response = FetchResponse {
+        responses: vec![FetchableTopicResponse {
+            topic_id: topic_id("orders").0,
+            partitions: parts.into(),
+            ..FetchableTopicResponse::default()
+        }],
+        ..FetchResponse::default()
+    };
+    exchange(&mut fetcher, &asked, response);
+    assert_eq!(indexes(&due_requests(&mut fetcher).await.fetches), [0]);
+    assert_eq!(
+        fetcher.reclassified,
+        [1, 2].map(|index| (topic_id("orders"), index))
+    );
+
+    *fetcher.shared.class.lock() = None;
+    for (wall, expected) in [
+        (7_499, &[0, 1, 2][..]),
+        (7_500, &[0, 2]),
+        (8_000, &[0, 1, 2]),
+    ] {
+        let now = Now {
+            wall: Timestamp(wall),
+            ..fetcher.clock.now()
+        };
+        assert_eq!(
+            indexes(&due_requests_at(&mut fetcher, now).fetches),
+            expected
+        );
+    }
 }
 
 /// A partition that cannot append its records does not delay the others in the same response.
@@ -376,6 +432,7 @@ async fn a_fetcher_that_panics_is_reported() {
     );
     let hosted = broker.services.replicas.get(topic_id("orders"), 0);
     let hosted = hosted.expect("it is hosted");
+    let fetchers = Arc::new(fetchers);
     fetchers.follow(&hosted, BrokerId(2), LeaderEpoch(0));
     let ended = supervisor.reported().await;
     assert!(ended.what.contains(FETCHER), "{ended:?}");

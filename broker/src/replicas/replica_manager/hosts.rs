@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Now};
+use kuorum_replication::pacing::DiskPacer;
 use kuorum_storage::AnyDir;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,6 +20,7 @@ use super::Dependencies;
 use crate::replicas::disk_threads::DiskThreads;
 use crate::replicas::hosted::{EffectSinks, FlushTarget, Hosted};
 use crate::replicas::journal::Committer;
+use crate::replicas::pacing::Pacing;
 use kuorum_partition::replica_set::Shell;
 use kuorum_partition::{Effects, Partition, ProduceToken};
 
@@ -32,6 +34,7 @@ pub(super) struct Hosts {
     /// Whether the broker has several log directories to place a replica in.
     pub(super) has_several_dirs: bool,
     pub(super) committers: HashMap<DirectoryId, Arc<Committer>>,
+    pub(super) pacers: HashMap<DirectoryId, Arc<Mutex<DiskPacer>>>,
     /// The blocking threads of each log directory.
     pub(super) disk_threads: Mutex<Vec<(DirectoryId, Arc<DiskThreads>)>>,
 }
@@ -78,6 +81,8 @@ impl Shell for Hosts {
             parked: Mutex::new(Vec::new()),
             deletions: Notify::new(),
             fetcher: Mutex::new(None),
+            classifier: Mutex::default(),
+            pacing: Pacing::new(Arc::clone(&self.pacers[&directory])),
             committer: Arc::clone(&self.committers[&directory]),
             flush: OnceLock::new(),
             background_flush: OnceLock::new(),

@@ -19,7 +19,10 @@ fn explains(round: &Round, code: &str) -> bool {
         has_any(&[Kill, Freeze, PowerCut, CutLinks, Wipe]) || round.operation == Operation::Roll;
     match code {
         // The setup, and states that any change of leaders or replicas passes through.
-        "OPEN_LISTENERS" | "SHARE_GROUPS_UNKNOWN" | "UNDER_REPLICATED_PARTITIONS" => true,
+        "OPEN_LISTENERS"
+        | "SHARE_GROUPS_UNKNOWN"
+        | "UNDER_REPLICATED_PARTITIONS"
+        | "REPLICAS_COPYING" => true,
         "NO_ACTIVE_CONTROLLER"
         | "CONTROLLERS_UNREACHABLE"
         | "VOTERS_BEHIND"

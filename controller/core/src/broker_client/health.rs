@@ -108,6 +108,7 @@ impl BrokerClient {
         let failed = &mut unfinished;
         let damage = or_unfinished(damage, "damaged logs", failed);
         BrokerReport {
+            copying: None,
             listeners: or_unfinished(listeners, "listeners", failed),
             security: or_unfinished(security, "security", failed),
             strays: or_unfinished(strays, "stray logs", failed),

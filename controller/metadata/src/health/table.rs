@@ -763,6 +763,12 @@ codes! {
         remedy: "to have them replaced, set balancer.mode=heal",
         details: "See [the balancer](balancer.md).",
     }
+    ReplicasCopying = "REPLICAS_COPYING", Info, Cluster {
+        meaning: "these brokers are copying records from the leaders",
+        remedy: "wait for them; if one is not gaining, check its disk, its network and the replication throttles",
+        details: "The time assumes the recent speed. Copies \
+            [yield to writes](operations.md#background-work).",
+    }
     RestoreRefilling = "RESTORE_REFILLING", Info, Cluster {
         meaning: "the replicas are downloading their older records",
         remedy: "keep the archive reachable until all have them",

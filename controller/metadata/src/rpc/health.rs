@@ -21,6 +21,7 @@ pub struct BrokerHealth<P> {
     pub truncations: Vec<CommittedTruncation>,
     pub damage: Vec<DamageReport>,
     pub rebuilt_files: Vec<String>,
+    pub copying: Option<CopyReport>,
     pub archive: ArchiveReport,
     pub mirrors: Vec<MirrorReport>,
     /// The share groups' partitions that need an operator or whose state is unknown.
@@ -29,6 +30,14 @@ pub struct BrokerHealth<P> {
     pub group_notes: Option<Vec<GroupNote>>,
     /// The other parts that failed or took too long, in words.
     pub unfinished: Vec<String>,
+}
+
+/// What a broker's replicas outside the ISR have left to fetch.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CopyReport {
+    pub remaining_bytes: u64,
+    /// How fast that has lately shrunk, or `None` in the first seconds.
+    pub gain_per_second: Option<i64>,
 }
 
 /// A finding about a group that the broker coordinates.

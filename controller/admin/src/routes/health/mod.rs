@@ -13,6 +13,7 @@ mod balancer;
 mod broker_links;
 mod config_files;
 mod coordinator_topics;
+mod copies;
 mod damaged_logs;
 mod disks;
 pub(super) mod finding;
@@ -68,6 +69,7 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     broker_links::check,
     config_files::check,
     coordinator_topics::check,
+    copies::check,
     damaged_logs::check,
     groups::check,
     listeners::check,

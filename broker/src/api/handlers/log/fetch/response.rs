@@ -123,6 +123,7 @@ fn topic_response(topic: &TopicKey, partition: PartitionData) -> FetchableTopicR
 }
 
 fn found(index: i32, outcome: ReadOutcome, requester: &Requester) -> PartitionData {
+    let catch_up = outcome.catch_up;
     PartitionData {
         partition_index: index,
         error_code: ErrorCode::None.code(),
@@ -133,6 +134,10 @@ fn found(index: i32, outcome: ReadOutcome, requester: &Requester) -> PartitionDa
             true => outcome.purged.0,
             false => 0,
         },
+        remaining_bytes: catch_up.map_or(0, |catch_up| catch_up.remaining_bytes.cast_signed()),
+        copy_share: catch_up
+            .and_then(|catch_up| catch_up.share)
+            .map_or(0, |share| share.percent().cast_signed()),
         diverging_epoch: outcome
             .diverging
             .map_or_else(EpochEndOffset::default, |(epoch, end)| EpochEndOffset {

@@ -376,6 +376,9 @@ fn read_one(
         let Some(mut planned) = planned.map_err(FetchError::Partition)? else {
             return Ok(FirstRead::Superseded);
         };
+        if let Some(catch_up) = &mut planned.outcome.catch_up {
+            catch_up.share = catch_up.share.map(|_| hosted.pacing.share(now));
+        }
         if let Some(part) = &planned.remote {
             let read = downloads.read(cx, image, &hosted, part, spec, &mut planned.outcome);
             if let Some(local_start) = read.map_err(FetchError::Partition)? {

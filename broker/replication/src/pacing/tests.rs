@@ -1,0 +1,206 @@
+//! Tables of the rules, and a seeded simulation of a copy beside small writes.
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn at(ms: u64) -> Monotonic {
+    Monotonic(Duration::from_millis(ms))
+}
+
+#[test]
+fn the_share_keeps_the_mean_delay_within_half_of_the_latency() {
+    // Microseconds with and without work, and the share.
+    for row @ (disturbed, undisturbed, percent) in [
+        (0, 0, 100),
+        (700, 200, 100),
+        (2_000, 4_000, 100),
+        (6_000, 4_000, 100),
+        (8_000, 4_000, 50),
+        (50_000, 1_000, 40),
+        (90_000, 70_000, 100),
+    ] {
+        let micros = Duration::from_micros;
+        let share = Share::for_latencies(micros(disturbed), micros(undisturbed));
+        assert_eq!(share.percent(), percent, "{row:?}");
+    }
+}
+
+#[test]
+fn a_pause_lasts_until_the_next_period() {
+    for row @ (percent, wall, pause) in [
+        (100, 5_999, None),
+        (60, 5_599, None),
+        (60, 5_600, Some(400)),
+        (0, 5_399, None),
+        (0, -1, Some(1)),
+    ] {
+        let found = Share::new(percent).pause(Timestamp(wall));
+        assert_eq!(found, pause.map(Duration::from_millis), "{row:?}");
+    }
+}
+
+#[test]
+fn a_transfer_is_behind_once_new_records_take_up_half_of_it() {
+    // Each step has its second, its bytes, and the bytes that remained before it.
+    type Steps = &'static [(u64, u64, u64)];
+    let rows: [(&str, Steps, bool, Option<i64>); 7] = [
+        ("just begun", &[(1, 100, 5_000)], false, None),
+        ("gaining", &[(10, 100, 1_050)], false, Some(5)),
+        ("barely gaining", &[(10, 100, 1_060)], true, Some(4)),
+        ("losing", &[(10, 100, 1_200)], true, Some(-10)),
+        ("stalled", &[(10, 900, 1_000), (70, 0, 100)], false, Some(0)),
+        ("awaiting its turn", &[(10, 0, 1_010)], false, Some(-1)),
+        (
+            "recovered",
+            &[(10, 100, 1_100), (20, 900, 1_000)],
+            true,
+            Some(90),
+        ),
+    ];
+    for (name, steps, is_behind, gain) in rows {
+        let (mut progress, mut now) = (Progress::new(1_000, at(0)), at(0));
+        for (second, bytes, remaining) in steps {
+            now = at(second * 1_000);
+            progress.advance(*bytes, *remaining, now);
+        }
+        let found = (progress.is_behind(), progress.gain(now));
+        assert_eq!(found, (is_behind, gain), "{name}");
+    }
+}
+
+const TICK_MS: u64 = 5;
+const SECONDS: usize = 120;
+/// The seconds after which a share must have settled.
+const SETTLED: usize = 40;
+/// The bytes that an unpaced copy transfers in one tick.
+const TICK_BYTES: u64 = 1_000;
+
+/// A follower copies from a leader while both take small writes.
+#[derive(Clone, Debug)]
+struct World {
+    latency_us: u64,
+    /// The percentage by which a running fetch raises the latency, on the leader and the follower.
+    slowdown: [u64; 2],
+    /// Percentages by which successive latencies are scaled.
+    noise: Vec<u64>,
+    /// A fetch cannot be interrupted, so it may reach into a pause.
+    fetch_ticks: u64,
+    /// How fast the copied partition grows, as a percentage of the unpaced speed.
+    inflow: u64,
+    leader_skew_ms: i64,
+    writes_until_s: usize,
+}
+
+/// What happened in one second.
+#[derive(Clone, Copy, Debug, Default)]
+struct Second {
+    /// The lower share of the two disks, apart from probes.
+    share: u8,
+    busy_ms: u64,
+    remaining: u64,
+}
+
+impl World {
+    fn run(&self) -> Vec<Second> {
+        let mut disks = [DiskPacer::default(), DiskPacer::default()];
+        let (mut remaining, mut fetch_left, mut leaders_share) = (1 << 40, 0, Share::FULL);
+        let mut progress = Progress::new(remaining, at(0));
+        let mut seconds = vec![Second::default(); SECONDS];
+        let ticks = (0..SECONDS as u64 * 1_000).step_by(TICK_MS as usize);
+        for (ms, noise) in ticks.zip(self.noise.iter().cycle()) {
+            let second = (ms / 1_000) as usize;
+            let clocks = [self.leader_skew_ms, 0].map(|skew| Now {
+                monotonic: at(ms),
+                wall: Timestamp(1_700_000_000_000 + ms as i64 + skew),
+            });
+            remaining += TICK_BYTES * self.inflow / 100;
+            let share = disks[1].share(clocks[1]).min(leaders_share);
+            if fetch_left == 0 && (progress.is_behind() || share.pause(clocks[1].wall).is_none()) {
+                (fetch_left, leaders_share) = (self.fetch_ticks, disks[0].share(clocks[0]));
+                progress.advance(fetch_left * TICK_BYTES, remaining, at(ms));
+                remaining = progress.remaining_bytes();
+            }
+            let busy = fetch_left.min(1);
+            fetch_left -= busy;
+            for node in (0..2).filter(|_| second < self.writes_until_s) {
+                let took = self.latency_us * (100 + busy * self.slowdown[node]) * noise / 10_000;
+                disks[node].record_write(clocks[node], clocks[node] + Duration::from_micros(took));
+            }
+            seconds[second] = Second {
+                share: disks[0].share.min(disks[1].share).percent(),
+                busy_ms: seconds[second].busy_ms + busy * TICK_MS,
+                remaining,
+            };
+        }
+        seconds
+    }
+}
+
+fn busy_percent(seconds: &[Second]) -> u64 {
+    seconds.iter().map(|second| second.busy_ms).sum::<u64>() / seconds.len() as u64 / 10
+}
+
+fn slowdown() -> impl Strategy<Value = u64> {
+    prop_oneof![0..200_u64, 0..2_000_u64]
+}
+
+prop_compose! {
+    fn world()(
+        latency_us in 500..5_000_u64,
+        slowdown in [slowdown(), slowdown()],
+        noise in prop::collection::vec(90..110_u64, 50..300),
+        fetch_ticks in 1..20_u64,
+    ) -> World {
+        World {
+            latency_us,
+            slowdown,
+            noise,
+            fetch_ticks,
+            inflow: 0,
+            leader_skew_ms: 0,
+            writes_until_s: SECONDS,
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn a_copy_never_starves_and_keeps_gaining(
+        world in world(),
+        inflow in 0..95_u64,
+        leader_skew_ms in -5_000..5_000_i64,
+    ) {
+        let seconds = World { inflow, leader_skew_ms, ..world }.run();
+        prop_assert!(seconds.iter().all(|second| second.busy_ms >= 400));
+        let gained = seconds[SETTLED - 1].remaining.saturating_sub(seconds[SECONDS - 1].remaining);
+        let ticks = (SECONDS - SETTLED) as u64 * 1_000 / TICK_MS;
+        let unpaced = ticks * TICK_BYTES * (100 - inflow) / 100;
+        prop_assert!(gained >= unpaced / 4, "{gained} of {unpaced}");
+    }
+
+    #[test]
+    fn the_share_settles(world in world()) {
+        let seconds = world.run();
+        let shares = || seconds[SETTLED..].iter().map(|second| second.share);
+        let spread = shares().max().unwrap() - shares().min().unwrap();
+        prop_assert!(spread <= 15, "{:?}", Vec::from_iter(shares()));
+    }
+
+    #[test]
+    fn a_copy_yields_to_either_disk_until_the_writes_end(world in world(), node in 0..2_usize) {
+        let mut slowdown = [0, 0];
+        slowdown[node] = 1_000;
+        let seconds = World { slowdown, writes_until_s: 60, ..world }.run();
+        prop_assert!(seconds[3..60].iter().all(|second| second.busy_ms < 500));
+        prop_assert_eq!(busy_percent(&seconds[65..]), 100);
+    }
+
+    #[test]
+    fn a_copy_that_delays_nothing_loses_only_the_probes(world in world()) {
+        let seconds = World { slowdown: [0, 0], ..world }.run();
+        prop_assert!(busy_percent(&seconds[SETTLED..]) >= 92);
+    }
+}

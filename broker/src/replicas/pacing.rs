@@ -1,0 +1,135 @@
+//! Times a replica's writes for its disk's [`DiskPacer`], and tells its background work when to
+//! pause. The rules are in [`kuorum_replication::pacing`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_partition::{Effects, Partition};
+use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset};
+use kuorum_replication::fetch_class::ResponseSize;
+use kuorum_replication::pacing::{CatchUp, DiskPacer, Progress, Share};
+use kuorum_storage::AnyDir;
+use kuorum_transport::Clock;
+use parking_lot::Mutex;
+
+/// One replica's part in the pacing of its disk. No method waits for the disk.
+#[derive(Debug)]
+pub(crate) struct Pacing {
+    disk: Arc<Mutex<DiskPacer>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The leader epoch that the other fields belong to.
+    epoch: Option<LeaderEpoch>,
+    /// When the write that is being timed began, and where it ends. One at a time is enough.
+    write: Option<(Now, Offset)>,
+    is_catching_up: bool,
+    /// Set while this follower catches up, if its leader reports the remaining bytes.
+    copy: Option<Progress>,
+    /// The latest [`CatchUp::share`].
+    leaders_share: Option<Share>,
+    /// Set while this leader has chunks to upload.
+    upload: Option<Progress>,
+}
+
+impl Pacing {
+    pub(super) fn new(disk: Arc<Mutex<DiskPacer>>) -> Self {
+        let state = Mutex::default();
+        Self { disk, state }
+    }
+
+    /// Follows each change of the partition. A leader's write lasts until it is committed, and an
+    /// in-sync follower's until it is flushed.
+    pub(super) fn observe(&self, partition: &Partition<AnyDir>, effects: &Effects, clock: &Clock) {
+        let mut state = self.state.lock();
+        let epoch = Some(partition.leader_hint().leader_epoch);
+        if state.epoch != epoch {
+            *state = State {
+                epoch,
+                ..State::default()
+            };
+        }
+        let leads = partition.leader().is_some();
+        if let Some((began, end)) = state.write {
+            let log = partition.log_view();
+            let reached = match leads {
+                true => log.high_watermark,
+                false => log.flushed_end,
+            };
+            if reached >= end {
+                state.write = None;
+                self.disk.lock().record_write(began, clock.now());
+            }
+        }
+        let awaits_flush = effects.log_dirty || partition.log().awaited_frame().is_some();
+        if effects.appended
+            && state.write.is_none()
+            && (leads || awaits_flush && !state.is_catching_up)
+        {
+            state.write = Some((clock.now(), partition.log_view().log_end));
+        }
+    }
+
+    pub(crate) fn share(&self, now: Now) -> Share {
+        self.disk.lock().share(now)
+    }
+
+    pub(super) fn has_writes(&self, now: Monotonic) -> bool {
+        self.disk.lock().has_writes(now)
+    }
+
+    /// Returns how long background work on this disk must wait, if at all.
+    pub(super) fn pause(&self, now: Now) -> Option<Duration> {
+        self.share(now).pause(now.wall)
+    }
+
+    /// Waits until background work may use the disk, which takes less than a second.
+    pub(super) async fn admit(&self, clock: &Clock) {
+        if let Some(pause) = self.pause(clock.now()) {
+            clock.sleep(pause).await;
+        }
+    }
+
+    /// Records a response of the leader to this follower.
+    pub(super) fn fetched(&self, size: ResponseSize, catch_up: Option<CatchUp>, now: Monotonic) {
+        let mut state = self.state.lock();
+        state.is_catching_up = catch_up.is_some() || size.backlog_bytes > 0;
+        // A follower that has all committed records joins the ISR with its next fetch.
+        let unfinished = catch_up.filter(|_| size.backlog_bytes > 0);
+        state.leaders_share = unfinished.and_then(|catch_up| catch_up.share);
+        state.copy =
+            catch_up.map(|catch_up| advance(state.copy, size.bytes, catch_up.remaining_bytes, now));
+    }
+
+    /// Returns how long this follower must delay its next fetch, for its own disk or the leader's.
+    pub(super) fn copy_pause(&self, now: Now) -> Option<Duration> {
+        let state = self.state.lock();
+        let is_gaining = state.copy.is_some_and(|copy| !copy.is_behind());
+        let share = state.leaders_share.filter(|_| is_gaining);
+        share?.min(self.share(now)).pause(now.wall)
+    }
+
+    pub(crate) fn copy_progress(&self) -> Option<Progress> {
+        let copy = self.state.lock().copy;
+        copy.filter(|copy| copy.remaining_bytes() > 0)
+    }
+
+    /// Records that `bytes` of the `remaining` ones were read for the archive.
+    pub(super) fn uploaded(&self, bytes: u64, remaining: u64, now: Monotonic) -> Progress {
+        let upload = &mut self.state.lock().upload;
+        *upload.insert(advance(*upload, bytes, remaining, now))
+    }
+
+    /// Records that no chunk is left to upload.
+    pub(super) fn finish_uploads(&self) {
+        self.state.lock().upload = None;
+    }
+}
+
+fn advance(progress: Option<Progress>, bytes: u64, remaining: u64, now: Monotonic) -> Progress {
+    let mut progress = progress.unwrap_or_else(|| Progress::new(remaining, now));
+    progress.advance(bytes, remaining, now);
+    progress
+}
