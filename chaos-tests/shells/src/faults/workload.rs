@@ -187,6 +187,7 @@ impl Workload {
         let (id, record) = self.record(BALANCES, None);
         let offset = self.producer()?.send(record.clone()).await?.await?.offset;
         self.resolve(id, offset, Outcome::Unknown);
+        tracing::info!(id, offset, "wrote the key that will be deleted");
         Ok(Key { id, record })
     }
 
@@ -199,7 +200,7 @@ impl Workload {
         Ok(self.producer()?.send(tombstone).await?.await?.offset)
     }
 
-    /// Notes that a deleted key is compacted by the time of the next read, and must never return.
+    /// Notes that a deleted key must never be read again without its tombstone.
     pub(super) fn expect_compacted(&self, key: &Key) {
         self.records.borrow_mut().writes[key.id].outcome = Outcome::Failed;
     }
@@ -316,17 +317,24 @@ impl Workload {
                     began.elapsed() < MAX_PAUSE,
                     "{topic} stops at {position:?} of {end}"
                 );
-                reads.extend(consumer.poll(POLL).await?.into_iter().filter_map(|record| {
-                    let value = String::from_utf8_lossy(&record.value?).into_owned();
-                    Some(Read {
+                for record in consumer.poll(POLL).await? {
+                    // A replica that was away may lead before it has compacted a deleted key.
+                    let Some(value) = record.value else {
+                        for (_, read) in reads.extract_if(.., |(key, _)| *key == record.key) {
+                            tracing::info!("a tombstone follows {read:?}");
+                        }
+                        continue;
+                    };
+                    let read = Read {
                         topic: record.topic.to_string(),
                         offset: record.offset,
-                        value,
-                    })
-                }));
+                        value: String::from_utf8_lossy(&value).into_owned(),
+                    };
+                    reads.push((record.key, read));
+                }
             }
         }
-        Ok(reads)
+        Ok(reads.into_iter().map(|(_, read)| read).collect())
     }
 }
 
