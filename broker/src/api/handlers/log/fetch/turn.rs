@@ -65,6 +65,10 @@ struct OnDisk {
 }
 
 /// The result of trying to read a partition without waiting for the disk.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "boxing would cost most reads an allocation"
+)]
 enum FirstRead {
     /// The read is complete. Holds its result and, for a follower that is over its replication
     /// quota, how long the follower must wait before it gets more records.
