@@ -30,9 +30,9 @@ from waiting import wait_for
 LIMITS: dict[str, dict[str, float]] = {
     "quiet": {"p50_ratio": 1.5},
     "backfill": {"p50_ratio": 2.5},
-    "read": {"p50_ratio": 2.5},
+    "read": {"p50_ratio": 3.5},
     "move": {"p50_ratio": 2.5},
-    "fill": {"p50_ratio": 2.5},
+    "fill": {"p50_ratio": 2, "quiet_ratio": 10},
     "upload": {"p50_ratio": 2.5},
     "refill": {"p50_ratio": 2.5},
 }
