@@ -53,7 +53,8 @@ These requests behave in a way that is specific to Kuorum:
 - **Share state** requests (83–87) are for other nodes. Tagged fields from 19317 on carry what only
   Kuorum stores, such as the holder of an ordered record.
 - **DeleteTopics** requests of `kuorum` have one that [requires a last restore point](archive.md#restore-points).
-- **Fetch** responses to followers have such a field too, for [removed tombstones](replication.md#the-same-history).
+- **Fetch** responses to followers have such fields too, for [removed tombstones](replication.md#the-same-history)
+  and for [pacing a copy](adr/0050-background-work-runs-in-periods.md).
 - **DescribeLogDirs** never reports a directory as cordoned.
 - **UnregisterBroker** succeeds only for a broker that is stopped and holds no replica.
 - **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not
