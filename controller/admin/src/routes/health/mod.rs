@@ -101,6 +101,17 @@ pub(crate) async fn get(
 
 /// Runs all checks. Some of the findings may be empty.
 async fn examine(admin: &Admin) -> Vec<Finding> {
+    let was_active = admin.active.may_decide();
+    let findings = Box::pin(run_checks(admin)).await;
+    // The checks used the image from before this controller's election, which after a restart may
+    // even be empty.
+    if !was_active && admin.active.may_decide() {
+        return Box::pin(run_checks(admin)).await;
+    }
+    findings
+}
+
+async fn run_checks(admin: &Admin) -> Vec<Finding> {
     let image = &*admin.quorum.image();
     let (voters, brokers, controllers, hanging, balancer) = tokio::join!(
         Box::pin(voters::check(admin)),
