@@ -3,7 +3,7 @@
 # PARTS selects some, separated by commas or spaces. BEFORE is a directory of older programs.
 # BENCH_PEER names a program that starts another cluster to compare with.
 # PEER=kafka makes that Apache Kafka, and adds the part `mirror`.
-# peer/comparison.py gets our arguments. Without PEER it runs only the cells that have targets.
+# peer/comparison.py gets our arguments. Without PEER it runs only the cells whose limits it can check.
 # The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -41,7 +41,8 @@ run() { # part [arguments of comparison.py]
         cluster) "$BIN_DIR/bench" cluster "$work" ;;
         dev | security) "$BIN_DIR/bench" "$part" --folder "$work/$part" ;;
         interference) $scripts/interference.py ${PEER:+--kafka} ${BEFORE:+--before "$BEFORE"} ;;
-        scrub | search | archive) "$scripts/$part.py" ;;
+        scrub | search) "$scripts/$part.py" ;;
+        archive) $scripts/archive.py --rounds 3 --seconds 10 --mb 1200 ;;
         queues) $scripts/queues.py ${PEER:+--kafka} ;;
         client) chaos-tests/bench/client.sh ;;
         page)
@@ -49,6 +50,7 @@ run() { # part [arguments of comparison.py]
                 { echo "bench: the part 'page' needs Chromium" >&2; return 1; }
             chaos-tests/page/run.sh bench ;;
         peer)
+            [ -n "${PEER:-}${BEFORE:-}" ] || set -- --cells own-targets --seconds 10 "$@"
             [ -n "${PEER:-}" ] || set -- --clusters kuorum --cells targets --durability flushed "$@"
             $scripts/comparison.py ${BEFORE:+--before "$BEFORE"} "$@" ;;
         mirror) $scripts/mirroring.py ;;

@@ -91,6 +91,9 @@ TARGETS = (
            aim=2, limit=2.5, at_most=True, per_cell="slow-1"),
 )
 CELLS = [cell for target in TARGETS for cell in (target.cell, target.per_cell) if cell]
+# Their limits need no other cluster.
+OWN_CELLS = [cell for target in TARGETS if not target.per_cluster
+             for cell in (target.cell, target.per_cell) if cell]
 # `bench security` runs their cells.
 TLS_TARGETS = (
     Target("Writes per CPU-second, client TLS ÷ plaintext", "client-tls-write-1k", "mb_per_cpu",
