@@ -165,12 +165,18 @@ impl LocalCluster {
         self
     }
 
-    /// The folder of the running program, where cargo also puts the brokers and the controllers
-    /// (one up for tests).
+    /// The folder of the programs under test: `HARNESS_BIN_DIR`, or else that of the running
+    /// program, where cargo also puts the brokers and the controllers (one up for tests).
     ///
     /// # Errors
-    /// When the system does not say where this program is.
+    /// When that folder cannot be found.
     pub fn built_binaries() -> Result<PathBuf> {
+        if let Some(chosen) = std::env::var_os("HARNESS_BIN_DIR").filter(|path| !path.is_empty()) {
+            let chosen = PathBuf::from(chosen);
+            return chosen
+                .canonicalize()
+                .with_context(|| format!("cannot take the programs from {}", chosen.display()));
+        }
         let me = std::env::current_exe().context("where is this program?")?;
         let folder = me.parent().context("a program lies in a folder")?;
         Ok(if folder.ends_with("deps") {

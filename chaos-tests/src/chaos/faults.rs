@@ -2,6 +2,7 @@
 //!
 //! Processes are controlled through the cluster script and hosts through [`Network`]. Disk and
 //! clock faults are files that the chaos build reads, except that a full disk is really full.
+//! Other programs would ignore these files, so such a fault is an error on them.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -12,6 +13,7 @@ use anyhow::{Context, Result, ensure};
 use kuorum_storage::META_PROPERTIES;
 use kuorum_storage::journal::JOURNAL;
 
+use super::lab::every_process;
 use super::network::{CLIENTS_HOST, FIRST_SITE, Network, SECOND_SITE};
 use crate::cluster::{LocalCluster, Process, Ready};
 use kuorum_checks::history::{Event, History};
@@ -22,6 +24,7 @@ pub struct Faults {
     pub(crate) cluster: LocalCluster,
     network: Option<Network>,
     history: History,
+    is_chaos_build: bool,
 }
 
 /// What a power cut took from all processes together.
@@ -92,14 +95,39 @@ fn blocking<R>(act: impl FnOnce() -> R) -> R {
 }
 
 impl Faults {
-    /// Over this cluster; `network` if its nodes are hosts.
+    /// Over this cluster, which has just come up; `network` if its nodes are hosts.
     #[must_use]
     pub fn new(cluster: LocalCluster, network: Option<Network>, history: History) -> Self {
+        // Each process was given an empty directory, in which only the chaos build creates files.
+        let is_chaos_build = every_process().into_iter().all(|process| {
+            fs::read_dir(cluster.homes(process)[0].join("chaos"))
+                .is_ok_and(|mut entries| entries.next().is_some())
+        });
         Self {
             cluster,
             network,
             history,
+            is_chaos_build,
         }
+    }
+
+    /// Whether the nodes have the test features. The harness may come from another build.
+    #[must_use]
+    pub fn is_chaos_build(&self) -> bool {
+        self.is_chaos_build
+    }
+
+    /// Guards whatever only the test features can do to a node.
+    ///
+    /// # Errors
+    /// If the nodes lack them.
+    pub fn require_chaos_build(&self) -> Result<()> {
+        ensure!(
+            self.is_chaos_build,
+            "these programs cannot simulate power cuts, disk faults, clock jumps or removed rules: \
+             use those of `make chaos-build`, without FROM"
+        );
+        Ok(())
     }
 
     /// Whether each node is a host of its own.
@@ -395,6 +423,7 @@ impl Faults {
     /// # Errors
     /// When the programs are not those of the chaos build.
     pub fn cut_power(&self, processes: &[Process], seed: u64) -> Result<PowerCut> {
+        self.require_chaos_build()?;
         for process in processes {
             self.note("no power", &process, true);
         }
@@ -424,8 +453,9 @@ impl Faults {
     /// (`broker/storage/src/disk/chaos_dir.rs`); with none it is well again.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// When the file cannot be written, or the programs would not read it.
     pub fn disk(&self, process: Process, lines: &str) -> Result<()> {
+        self.require_chaos_build()?;
         let name = format!("disk: {}", lines.trim());
         let file = self.laboratory(process).join("faults");
         if lines.is_empty() {
@@ -454,8 +484,9 @@ impl Faults {
     /// From now on the wall clock of a process is off by so much.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// As [`Self::disk`].
     pub fn clock(&self, process: Process, millis: i64) -> Result<()> {
+        self.require_chaos_build()?;
         self.note("clock", &process, millis != 0);
         let file = self.laboratory(process).join("clock-offset-ms");
         Ok(fs::write(file, millis.to_string())?)
@@ -486,4 +517,50 @@ fn forget_unsynced(home: &Path, seed: u64) -> Result<PowerCut> {
 #[cfg(not(feature = "chaos"))]
 fn forget_unsynced(_: &Path, _: u64) -> Result<PowerCut> {
     anyhow::bail!("only programs of the chaos build forget what was not synced: `make chaos-build`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Faults over a cluster in which only `writers` have used their chaos directory.
+    fn faults_with(directory: &Path, writers: &[Process]) -> Faults {
+        let cluster = LocalCluster::at(directory, 1, directory);
+        for process in every_process() {
+            let chaos = cluster.homes(process)[0].join("chaos");
+            fs::create_dir_all(&chaos).unwrap();
+            if writers.contains(&process) {
+                fs::write(chaos.join("journal"), "").unwrap();
+            }
+        }
+        Faults::new(cluster, None, History::default())
+    }
+
+    /// A power cut on shipped programs used to succeed, and to undo nothing.
+    #[test]
+    fn simulated_faults_are_refused_unless_every_node_has_the_test_features() {
+        let broker = Process::Broker(1);
+        for count in [0, 3, 5] {
+            let directory = tempfile::tempdir().unwrap();
+            let faults = faults_with(directory.path(), &every_process()[..count]);
+            for error in [
+                faults.cut_power(&[broker], 1).unwrap_err(),
+                faults.disk(broker, "write payments enospc").unwrap_err(),
+                faults.syncs(broker, "payments", "eio").unwrap_err(),
+                faults.clock(broker, 1_000).unwrap_err(),
+            ] {
+                assert!(error.to_string().contains("cannot simulate"), "{error}");
+            }
+            assert!(faults.history.entries().is_empty());
+        }
+    }
+
+    #[test]
+    fn simulated_faults_reach_nodes_with_the_test_features() {
+        let directory = tempfile::tempdir().unwrap();
+        let faults = faults_with(directory.path(), &every_process());
+        faults.clock(Process::Broker(1), 1_000).unwrap();
+        let file = directory.path().join("broker-1/chaos/clock-offset-ms");
+        assert_eq!(fs::read_to_string(file).unwrap(), "1000");
+    }
 }

@@ -576,11 +576,15 @@ impl Lab {
         let entries = self.history.entries();
         let allowed = lock(&self.allowed).clone();
         let repeating = lock(&self.repeating).clone();
-        let verdicts = checkers::check(&Run {
+        let mut verdicts = checkers::check(&Run {
             entries: &entries,
             allowed: &allowed,
             repeating: &repeating,
         });
+        // Other builds report no digests, so this property would hold without having been checked.
+        if !self.faults.is_chaos_build() {
+            verdicts.retain(|verdict| verdict.name != "metadata-digests");
+        }
         let count = |wanted| {
             let outcomes = entries.iter().filter_map(|entry| match entry.event {
                 Event::Wrote { outcome, .. } => Some(outcome),

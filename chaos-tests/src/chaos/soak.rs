@@ -52,7 +52,22 @@ pub const SOAK: Scenario = Scenario {
           remote.log.manager.task.interval.ms=5000 log.retention.check.interval.ms=5000 \
           log.scrub.interval.ms=60000 leader.return.delay.ms=5000 \
           offsets.topic.num.partitions=6 transaction.state.log.num.partitions=6",
-    run: |lab| Box::pin(run(lab)),
+    run: |lab| Box::pin(run(lab, Schedule::new(lab.seed))),
+};
+
+/// The soak for programs that cannot simulate a power cut, such as the shipped ones.
+pub const SOAK_WITHOUT_POWER_CUTS: Scenario = Scenario {
+    needs: Needs {
+        chaos_build: false,
+        ..SOAK.needs
+    },
+    run: |lab| {
+        Box::pin(run(
+            lab,
+            Schedule::new(lab.seed).without(FaultKind::PowerCut),
+        ))
+    },
+    ..SOAK
 };
 
 struct Soak<'a> {
@@ -62,7 +77,7 @@ struct Soak<'a> {
     health: HealthWatch,
 }
 
-async fn run(lab: &Lab) -> Result<()> {
+async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
     lab.add_broker().await?;
     let mut soak = Soak {
         lab,
@@ -71,7 +86,7 @@ async fn run(lab: &Lab) -> Result<()> {
         health: HealthWatch::start(lab.admin.clone()),
     };
     soak.wait_for_progress(false).await?;
-    let (start, mut schedule) = (Instant::now(), Schedule::new(lab.seed));
+    let start = Instant::now();
     // The run continues after these, so that it finds as much as it can.
     let mut violations = Vec::new();
     for number in (1..).take_while(|_| start.elapsed() < lab.soak_time()) {

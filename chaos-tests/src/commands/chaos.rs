@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Selects the scenarios of --smoke.
     #[arg(long, env = "SAMPLE", default_value_t = 1)]
     sample: u64,
+    /// Only the scenarios that need the chaos build (true), or only the others (false).
+    #[arg(long, value_name = "BOOL", conflicts_with = "scenarios")]
+    needs_chaos_build: Option<bool>,
     /// What there is, with the rules it guards.
     #[arg(long)]
     list: bool,
@@ -198,6 +201,9 @@ fn chosen(arguments: &Arguments) -> Result<Vec<&'static Scenario>> {
         if arguments.secure {
             chosen.retain(|it| !it.needs.open_cluster && it.needs.stock_clients.is_empty());
         }
+        if let Some(wanted) = arguments.needs_chaos_build {
+            chosen.retain(|scenario| scenario.needs.chaos_build == wanted);
+        }
         return Ok(chosen);
     }
     arguments
@@ -257,6 +263,7 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
             "share the loopback device"
         }
     );
+    println!("programs: {}", options.binaries.display());
     if arguments.smoke {
         println!(
             "to repeat this choice: make chaos-smoke SAMPLE={}",
@@ -314,6 +321,17 @@ async fn missing_client(scenario: &Scenario) -> Option<String> {
     None
 }
 
+fn not_run(scenario: &Scenario, reason: &str) -> Line {
+    println!("  {:<28} FAILED, not run: {reason}", scenario.name);
+    Line {
+        name: scenario.name,
+        passed: false,
+        seconds: 0.0,
+        says: reason.to_owned(),
+        file: None,
+    }
+}
+
 /// Runs one scenario, writes its report, and says how it went.
 async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Result<Line> {
     let is_soak = scenario.name == SOAK.name;
@@ -321,7 +339,7 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
     let missing = if scenario.needs.hosts && !options.hosts {
         Some("needs nodes that are hosts of their own (root, or user namespaces)")
     } else if scenario.needs.chaos_build && !cfg!(feature = "chaos") {
-        Some("needs the programs of the chaos build (make chaos-build)")
+        Some("needs the harness of the chaos build (make chaos-build)")
     } else if scenario.needs.open_cluster && options.secure {
         Some("starts from an open cluster (run it without SECURE=1)")
     } else if !scenario.needs.stock_clients.is_empty() && options.secure && !is_soak {
@@ -330,17 +348,15 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
         not_installed.as_deref()
     };
     if let Some(missing) = missing {
-        println!("  {:<28} FAILED, not run: {missing}", scenario.name);
-        return Ok(Line {
-            name: scenario.name,
-            passed: false,
-            seconds: 0.0,
-            says: missing.to_owned(),
-            file: None,
-        });
+        return Ok(not_run(scenario, missing));
     }
     let began = Instant::now();
     let lab = Lab::begin(scenario.name, scenario.set, options).await?;
+    if (scenario.needs.chaos_build || std::env::var_os("KUORUM_WITHOUT").is_some())
+        && let Err(error) = lab.faults.require_chaos_build()
+    {
+        return Ok(not_run(scenario, &error.to_string()));
+    }
     let story = async {
         (scenario.run)(&lab).await?;
         lab.finish().await
@@ -382,10 +398,16 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
         println!("      {problem}");
     }
     if !passed {
-        let target = match is_soak {
+        let mut target = match is_soak {
             true => format!("soak MINUTES={}", options.soak_time.as_secs() / 60),
             false => format!("chaos SCENARIO={} SCALE={}", scenario.name, options.scale),
         };
+        if is_soak && !scenario.needs.chaos_build {
+            target.push_str(" ARGS=--no-power-cuts");
+        }
+        if !lab.faults.is_chaos_build() {
+            target = format!("{target} FROM={}", options.binaries.display());
+        }
         println!(
             "      again: make {target} SEED={}{}",
             options.seed,

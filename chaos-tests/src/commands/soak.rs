@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::builder::FalseyValueParser;
 use kuorum_chaos_tests::chaos::lab::Options;
 use kuorum_chaos_tests::chaos::sandbox;
-use kuorum_chaos_tests::chaos::soak::SOAK;
+use kuorum_chaos_tests::chaos::soak::{SOAK, SOAK_WITHOUT_POWER_CUTS};
 use kuorum_chaos_tests::cluster::LocalCluster;
 
 use super::chaos::one_alone;
@@ -27,6 +27,9 @@ pub struct Arguments {
     /// Runs the cluster with TLS, logins and ACLs.
     #[arg(long, env = "SECURE", value_parser = FalseyValueParser::new())]
     secure: bool,
+    /// Leaves out the simulated power cuts, the only fault that needs the chaos build.
+    #[arg(long)]
+    no_power_cuts: bool,
     /// The directory for the report and the history, and after a failure for the logs.
     #[arg(long, default_value = ".chaos-report")]
     report: PathBuf,
@@ -53,6 +56,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     std::fs::create_dir_all(&arguments.report)?;
     let report = arguments.report.join(format!("{name}.html"));
     println!("{name} for {minutes} min; report: {}", report.display());
-    let passed = one_alone(&SOAK, &options, &report)?.passed;
+    println!("programs: {}", options.binaries.display());
+    let scenario = match arguments.no_power_cuts {
+        true => &SOAK_WITHOUT_POWER_CUTS,
+        false => &SOAK,
+    };
+    let passed = one_alone(scenario, &options, &report)?.passed;
     Ok(ExitCode::from(u8::from(!passed)))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{HOSTS, Lab, Mutation, NOTHING, QUICK, Scenario};
+use super::{CHAOS_BUILD, HOSTS, Lab, Mutation, NOTHING, QUICK, Scenario};
 use crate::cluster::Process;
 use crate::workload::{Stream, Writing};
 
@@ -21,7 +21,7 @@ pub(super) const KILL_THE_LEADER: Scenario = Scenario {
     without: "a leader that acknowledges before its followers have a record loses it here (acked-is-read); that a restarted one does not resume its epoch is shown by the simulation (restart-is-new)",
     fails_without: &[Mutation::LeaderAcknowledgesAlone],
     checkers: &["acked-is-read", "one-leader-per-epoch"],
-    needs: NOTHING,
+    needs: CHAOS_BUILD,
     set: "",
     run: |lab| Box::pin(kill_the_leader(lab)),
 };
@@ -34,14 +34,12 @@ async fn kill_the_leader(lab: &Lab) -> Result<()> {
         let leader = lab.leader(TOPIC).await?;
         // Followers whose disks take their time are behind: what the leader has, they need not have
         // yet.
-        if cfg!(feature = "chaos") {
-            for broker in 1..=3 {
-                let delay = if broker == leader { 0 } else { 60 };
-                let effect = format!("delay={delay}");
-                lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
-            }
-            lab.flow(&stream, RATE / 2).await?;
+        for broker in 1..=3 {
+            let delay = if broker == leader { 0 } else { 60 };
+            let effect = format!("delay={delay}");
+            lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
         }
+        lab.flow(&stream, RATE / 2).await?;
         let killed = Instant::now();
         lab.faults.kill(Process::Broker(leader))?;
         let next = lab.another_leader(TOPIC, leader).await?;

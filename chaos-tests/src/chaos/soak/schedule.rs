@@ -118,6 +118,7 @@ impl fmt::Display for Round {
 pub(super) struct Schedule {
     rng: StdRng,
     rounds: usize,
+    kinds: Vec<FaultKind>,
     unused_faults: Vec<FaultKind>,
     unused_operations: Vec<Operation>,
 }
@@ -127,9 +128,15 @@ impl Schedule {
         Self {
             rng: StdRng::seed_from_u64(seed),
             rounds: 0,
+            kinds: FaultKind::ALL.to_vec(),
             unused_faults: Vec::new(),
             unused_operations: Vec::new(),
         }
+    }
+
+    pub(super) fn without(mut self, omitted: FaultKind) -> Self {
+        self.kinds.retain(|kind| *kind != omitted);
+        self
     }
 
     pub(super) fn next_round(&mut self) -> Round {
@@ -143,7 +150,7 @@ impl Schedule {
             return round;
         }
         for _ in 0..self.rng.random_range(1..=3) {
-            let kind = draw(&mut self.unused_faults, &FaultKind::ALL, &mut self.rng);
+            let kind = draw(&mut self.unused_faults, &self.kinds, &mut self.rng);
             match self.fault(kind, &round) {
                 Some(fault) => round.faults.push(fault),
                 None => self.unused_faults.push(kind),
@@ -220,6 +227,16 @@ mod tests {
                 assert!(occurs, "seed {seed}: {operation:?}");
             }
             assert!(rounds.iter().any(|round| round.faults.is_empty()));
+        }
+    }
+
+    #[test]
+    fn only_the_omitted_fault_never_occurs() {
+        let mut schedule = Schedule::new(1).without(FaultKind::PowerCut);
+        let rounds: Vec<Round> = (0..100).map(|_| schedule.next_round()).collect();
+        for kind in FaultKind::ALL {
+            let occurs = rounds.iter().any(|round| round.has(kind));
+            assert_eq!(occurs, kind != FaultKind::PowerCut, "{kind:?}");
         }
     }
 
