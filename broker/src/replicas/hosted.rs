@@ -368,14 +368,15 @@ impl Hosted {
             self.damage.lock().at = partition.log().damaged_at().filter(|_| is);
         }
         if was != is {
-            self.damaged.store(is, Ordering::Relaxed);
+            // Whoever sees the flag must also see where the damage is.
+            self.damaged.store(is, Ordering::Release);
             self.sinks.damage_changed.notify_one();
         }
     }
 
     /// Whether the log needs a repair.
     pub fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Relaxed)
+        self.damaged.load(Ordering::Acquire)
     }
 
     /// Whether the partition currently needs no timer ticks.
