@@ -1,13 +1,18 @@
 #!/usr/bin/env bash
 # Lints the Python, shell, JavaScript, C, Go and Java files that exempt.txt does not list, and
 # type-checks the Python and the web page. The linters are installed into .lint on first use. It needs
-# the program shellcheck, librdkafka's headers, Go, a JDK and Maven.
+# the programs shellcheck and actionlint (for the GitHub workflow), librdkafka's headers, Go, a JDK
+# and Maven.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 config=.ci/checks/lint
 tools=.lint
 
-command -v shellcheck >/dev/null || { echo "lint: install shellcheck first" >&2; exit 1; }
+# Where .ci/run has it installed.
+PATH=$PATH:$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/actionlint/bin")
+for program in shellcheck actionlint; do
+    command -v $program >/dev/null || { echo "lint: install $program first" >&2; exit 1; }
+done
 if ! cat $config/{requirements.txt,package.json} | cmp -s - $tools/installed; then
     rm -rf $tools
     python3 -m venv $tools
@@ -21,6 +26,7 @@ files() {
     git ls-files --cached --others --exclude-standard "$@" | grep -vxFf $config/exempt.txt
 }
 
+files '.github/workflows/*' | xargs actionlint
 files '*.sh' ':(glob).ci/*' | xargs shellcheck --external-sources
 files '*.py' | xargs $tools/bin/ruff check --quiet --no-cache --config $config/ruff.toml
 # Scripts import their neighbours by bare name, so each directory is checked by itself.
