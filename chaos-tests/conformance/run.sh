@@ -50,6 +50,9 @@ mkdir -p "$work"
 export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN_DIR
 # Some clients run in folders of their own.
 BIN_DIR=$(realpath -m "${BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}")
+# Shipped programs have no harness beside them.
+HARNESS=$(realpath -m "${HARNESS:-$BIN_DIR/harness}")
+export HARNESS
 cluster() { "$root/deploy/cluster.sh" "$@"; }
 
 if [ -n "${DEV:-}" ]; then
@@ -114,7 +117,7 @@ for story in $clients; do
         tools) "$here/tools/tools.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
-        rust) "$BIN_DIR/harness" conformance ;;
+        rust) "$HARNESS" conformance ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;
         sticky-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \

@@ -58,9 +58,7 @@ CLIENTS = [
     Client("sarama", [WORK / "go-readers", "sarama"], CLASSIC_MODES),
     # kafkajs and the Rust client commit only as members of a group.
     Client("kafkajs", node("node"), ("classic",)),
-    Client(
-        "rust", [Path(os.environ["BIN_DIR"], "harness"), "conformance", "--reader"], ALL_MODES[1:]
-    ),
+    Client("rust", [os.environ["HARNESS"], "conformance", "--reader"], ALL_MODES[1:]),
     Client("older-librdkafka", python("older-python", "librdkafka"), CLASSIC_MODES),
     Client("older-kafka-python", python("older-python", "kafka-python"), CLASSIC_MODES),
     Client("older-java", java("older-jars"), CLASSIC_MODES),
