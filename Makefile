@@ -31,10 +31,16 @@ BIN_DIR ?= $(TARGET_DIR)/$(DIRECTORY_OF_$(PROGRAMS))
 # Lets a target have $$(PROGRAMS), with its own value, as a prerequisite.
 .SECONDEXPANSION:
 
-# Simulations, faults and chaos need the test features, so they never run on release programs.
+# Simulations, faults and chaos need the test features, so they never use the release build.
 SUITE_PROFILE := $(if $(filter smoke-build,$(PROGRAMS)),dev,chaos)
 SUITE_DIR := $(TARGET_DIR)/$(subst dev,debug,$(SUITE_PROFILE))
 SUITE_BUILD := $(TEST_BUILD) --profile $(SUITE_PROFILE)
+
+# FROM=directory gives a suite finished programs. The harness still comes from the test build.
+ifneq ($(FROM),)
+WITH_PROGRAMS = HARNESS="$(BIN_DIR)/harness" BIN_DIR="$(FROM)" HARNESS_BIN_DIR="$(FROM)"
+power-cut: PROGRAMS := chaos-build
+endif
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
@@ -50,7 +56,7 @@ CLUSTER := deploy/cluster.sh
 
 .PHONY: help
 help:
-	@grep -hE '^([a-z%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
+	@grep -hE '^([a-z0-9%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z0-9%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
 
 ##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", SECURE=1 for TLS, passwords and ACLs, ARCHIVE=1 for tiering and restore points
 
@@ -105,10 +111,11 @@ demo: product ## kill a leader under 100,000 bank transfers, and count what was 
 
 PREFIX ?= /usr/local
 DIST_DIR ?= $(TARGET_DIR)/dist
-STATIC_TARGET ?= $(shell uname -m)-unknown-linux-gnu
+# amd64 or arm64. With FROM, the programs decide, and an ARCH that contradicts them is refused.
+ARCH ?=
+export ARCH
+STATIC_TARGET ?= $(patsubst amd64,x86_64,$(patsubst arm64,aarch64,$(or $(ARCH),$(shell uname -m))))-unknown-linux-gnu
 STATIC_BINS ?= --bin kuorum --bin kuorum-server
-# Merge identical functions. This needs lld, which Rust uses by default only on x86-64.
-SMALLER = $(if $(filter x86_64-%,$(STATIC_TARGET)),-Clink-arg=-Xlinker -Clink-arg=--icf=all)
 STATIC := $(if $(FROM),,static)
 STATIC_DIR = $(or $(FROM),$(TARGET_DIR)/$(STATIC_TARGET)/release)
 
@@ -117,15 +124,12 @@ STATIC_DIR = $(or $(FROM),$(TARGET_DIR)/$(STATIC_TARGET)/release)
 install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFIX=/usr/local
 	@deploy/package/install.sh "$(or $(FROM),$(TARGET_DIR)/release)" "$(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))"
 
-# Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
-static: export OPENSSL_SRC_PERL = $(CURDIR)/deploy/package/configure-openssl.sh
-static: ## the programs, optimised and without shared libraries
-	OPENSSL_NO_VENDOR=0 RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" cargo build --profile shipped --locked \
-		$(SHIPPED_PACKAGES) --target $(STATIC_TARGET) $(STATIC_BINS)
-	install -D -t $(TARGET_DIR)/$(STATIC_TARGET)/release $(addprefix $(TARGET_DIR)/$(STATIC_TARGET)/shipped/,$(filter-out --bin,$(STATIC_BINS)))
+static: ## the programs, optimised and without shared libraries; ARCH=arm64, here and for dist and image, cross-compiles
+	deploy/package/static.sh $(STATIC_TARGET) $(SHIPPED_PACKAGES) $(STATIC_BINS)
+	install -C -D -t $(TARGET_DIR)/$(STATIC_TARGET)/release $(addprefix $(TARGET_DIR)/$(STATIC_TARGET)/shipped/,$(filter-out --bin,$(STATIC_BINS)))
 	for role in broker controller; do ln -sf kuorum-server $(TARGET_DIR)/$(STATIC_TARGET)/release/kuorum-$$role; done
 
-dist: $(STATIC) ## a static archive, a Debian package, a list of dependencies and checksums: DIST_DIR=target/dist
+dist: $(STATIC) ## a static archive, a Debian package, a bill of materials and checksums: DIST_DIR=target/dist
 	@deploy/package/dist.sh "$(STATIC_DIR)" "$(DIST_DIR)"
 
 image: $(STATIC) ## the images kuorum and kuorum-test: IMAGE=kuorum, BUILDER=docker, podman or buildah
@@ -142,6 +146,20 @@ image-check: $(STATIC) ## the images under Docker, Compose and Testcontainers: D
 
 chart-check: $(STATIC) ## the Helm chart against a real API server, with its pods under buildah; needs root
 	@chaos-tests/packages/run.sh chart "$(STATIC_DIR)"
+
+ARM64_TARGET := aarch64-unknown-linux-gnu
+ARM64_STATIC := $(if $(ARM64_FROM),,arm64-static)
+ARM64_DIR := $(or $(ARM64_FROM),$(TARGET_DIR)/$(ARM64_TARGET)/release)
+
+.PHONY: arm64-toolchain arm64-static arm64-check
+arm64-toolchain: ## install what ARCH=arm64 needs on an x86-64 Debian machine
+	@deploy/package/arm64-toolchain.sh
+
+arm64-static:
+	$(MAKE) static STATIC_TARGET=$(ARM64_TARGET)
+
+arm64-check: $(STATIC) $(ARM64_STATIC) ## the arm64 packages and images under qemu-user, and their data on x86-64; needs root. ARM64_FROM=directory of arm64 programs
+	@chaos-tests/packages/arm64.sh "$(ARM64_DIR)" "$(STATIC_DIR)"
 
 .PHONY: first-cluster first-cluster-smoke
 first-cluster: ## the commands of docs/first-cluster.md, from a clone and with make dist
@@ -163,8 +181,9 @@ test: ## unit, table, property, simulation and multi-process tests, under cargo-
 	$(if $(HAS_NEXTEST),cargo nextest run --locked $(TEST_PACKAGES) && $(CARGO_TEST) --doc,$(CARGO_TEST))
 
 .PHONY: python-test
-python-test: ## the unit tests of what the Python suites share
+python-test: ## the unit tests of what the Python suites share, and of the release's checks
 	python3 -B chaos-tests/python/test_waiting.py
+	python3 -B -m unittest discover -s chaos-tests/release
 
 .PHONY: client-stories client-outside
 client-stories: test-build ## the client's examples, and applications under kills (part of `test`); ARGS=--ignored: two minutes without a leader
@@ -195,8 +214,9 @@ sim-shells: shells-build ## controllers with openraft, brokers and clients on a 
 FAULTS = faults '$(or $(CASE),*)' $(addprefix --seed ,$(SEED))
 REAL_FAULTS = $(filter process/%,$(or $(CASE),process/*))
 faults: $(if $(REAL_FAULTS),suite-build,shells-build) ## one fault on one node at a time (docs/faults.md): CASE='disk/*' selects cases, SEED=n varies them
+	$(if $(FROM),$(if $(filter process/%,$(CASE)),,$(error only CASE='process/*' can use FROM: the other cases are simulated)))
 	$(if $(filter process/%,$(CASE)),,$(SUITE_DIR)/sim-shells $(FAULTS))
-	$(if $(REAL_FAULTS),$(SUITE_DIR)/harness $(FAULTS))
+	$(if $(REAL_FAULTS),$(WITH_PROGRAMS) $(SUITE_DIR)/harness $(FAULTS))
 
 faults-smoke: smoke-build ## twenty of those cases, which SAMPLE=n selects, as in CI
 	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 20 $(addprefix --sample-seed ,$(SAMPLE))
@@ -237,9 +257,9 @@ shells-build:
 fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
 	broker/protocol/fuzz/run.sh $(SECONDS)
 
-##@ Real processes and other clients: PROGRAMS=build runs conformance, parity, the page's tests and upgrades on release programs
+##@ Real processes and other clients: PROGRAMS=build runs conformance, parity, the page's tests and upgrades on release programs; FROM=directory runs a suite on finished ones
 
-CHAOS := $(SUITE_DIR)/harness chaos
+CHAOS = $(WITH_PROGRAMS) $(SUITE_DIR)/harness chaos $(ARGS)
 chaos: suite-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut), SECURE=1
 	-@chaos-tests/conformance/install.sh older-librdkafka java librdkafka share-franz-go
 	$(CHAOS) $(addprefix --scenario ,$(SCENARIO))
@@ -250,55 +270,76 @@ chaos-mutations: suite-build ## every scenario with each rule it guards removed 
 .PHONY: soak soak-smoke
 soak: suite-build ## applications on stock clients under seeded faults and routine operations: MINUTES=10, SEED=1, SECURE=1
 	chaos-tests/conformance/install.sh soak
-	$(SUITE_DIR)/harness soak
+	$(WITH_PROGRAMS) $(SUITE_DIR)/harness soak $(ARGS)
 
 soak-smoke: smoke-build ## the three minutes of it that CI runs
 	chaos-tests/conformance/install.sh soak
-	$(TARGET_DIR)/debug/harness soak --minutes 3
+	$(WITH_PROGRAMS) $(TARGET_DIR)/debug/harness soak --minutes 3
 
 .PHONY: power-cut
 power-cut: $$(PROGRAMS) ## power cuts under one replica on ext4 and XFS images, with and without the journal's replay; needs root and xfsprogs
-	$(BIN_DIR)/harness power-cut $(ARGS)
+	$(WITH_PROGRAMS) $(BIN_DIR)/harness power-cut $(ARGS)
 
 .PHONY: chaos-upgrade
 PREVIOUS := 3fc22a2
 chaos-upgrade: $$(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize, open and secured; it is built from git history unless BEFORE=directory of its programs
 	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka
-	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
+	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(or $(FROM),$(BIN_DIR)) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
 
 chaos-smoke: smoke-build ## the scenarios that CI runs, five fixed and two that SAMPLE=n selects; SECURE=1 runs them with TLS, logins and ACLs
 	-@chaos-tests/conformance/install.sh older-librdkafka java librdkafka share-franz-go
-	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
+	$(WITH_PROGRAMS) $(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
 conformance: $$(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev
-	chaos-tests/conformance/run.sh
+	$(WITH_PROGRAMS) chaos-tests/conformance/run.sh
 
 .PHONY: migration
 migration: $$(PROGRAMS) ## mirror from Apache Kafka: any of PARTS="records streams errors back outage 2.3 2.8 3.9 4.4"
-	CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
+	$(WITH_PROGRAMS) CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: archive-s3
 archive-s3: $$(PROGRAMS) ## the archive against a real S3 server: PARTS as in chaos-tests/README.md; MB=2000 is what `restores` writes
-	CLIENTS=archive PARTS="$(PARTS)" chaos-tests/conformance/run.sh
+	$(WITH_PROGRAMS) CLIENTS=archive PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: page-test page-smoke screenshot bench-page
 page-test: $$(PROGRAMS) ## the web page in headless Chromium, on an open and a secure cluster; SCREENSHOTS=directory saves every view
 	chaos-tests/conformance/install.sh share-librdkafka serializers
-	chaos-tests/page/run.sh test
+	$(WITH_PROGRAMS) chaos-tests/page/run.sh test
 
 page-smoke: $$(PROGRAMS) ## the one of those tests that CI runs: a failover appears in the history
-	chaos-tests/page/run.sh smoke
+	$(WITH_PROGRAMS) chaos-tests/page/run.sh smoke
 
 screenshot: $$(PROGRAMS) ## docs/page.png, the README's picture of a failover
 	chaos-tests/page/run.sh screenshot
 
 .PHONY: parity parity-replay
 parity: $$(PROGRAMS) ## the same requests, certificates and tokens to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
-	chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
+	$(WITH_PROGRAMS) chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
 
 parity-replay: $$(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
-	chaos-tests/parity/run.sh replay $(ARGS)
+	$(WITH_PROGRAMS) chaos-tests/parity/run.sh replay $(ARGS)
+
+##@ Releasing (docs/releasing.md)
+
+RELEASE_DIR ?= $(TARGET_DIR)/release-check
+STATE ?= $(RELEASE_DIR)/state.jsonl
+CHECKED_BUILDS := $(STATIC) chaos-build $(if $(filter arm64-check,$(or $(PARTS),arm64-check)),$(ARM64_STATIC))
+DENY_CONFIG ?= deny.toml
+OPENSSL_ADVISORIES ?= https://github.com/openssl/release-metadata
+
+.PHONY: release-check advisories
+# The default ports are those of `make up`, which may be in use.
+release-check: $(if $(filter none,$(PARTS)),,$(CHECKED_BUILDS)) ## the long suites, on the shipped programs where they can use them; takes hours, and resumes: PARTS="chaos soak", PARTS=none for the table, STATE=file
+	@exec python3 -B chaos-tests/release/release_check.py --shipped "$(STATIC_DIR)" --chaos "$(TARGET_DIR)/chaos" --arm64 "$(ARM64_DIR)" \
+		--state "$(STATE)" --work "$(RELEASE_DIR)" --port-base $(patsubst 9092,14092,$(PORT_BASE)) $(PARTS)
+
+# A new directory, because cargo-deny passes on its old copy of the database if a fetch fails.
+advisories: ## known vulnerabilities of the crates and of the linked OpenSSL; needs cargo-deny and the network
+	@fresh=$$(mktemp -d) || exit; trap 'rm -rf "$$fresh"' EXIT; \
+		RUSTSEC_DIR=$$fresh cargo deny --locked check --config "$(DENY_CONFIG)" advisories; crates=$$?; \
+		[ -n "$$(ls -A "$$fresh" | grep -vx db.lock)" ] || { echo "The crates were NOT checked: no database was fetched" >&2; crates=1; }; \
+		python3 -B chaos-tests/release/openssl_advisories.py "$(OPENSSL_ADVISORIES)" && exit $$crates
 
 ##@ Benchmarks, which fail on a regression
 
@@ -383,7 +424,7 @@ clippy:
 	cargo clippy --locked $(RELEASE_PACKAGES) --lib --bins -- -D warnings
 	cargo clippy --locked $(TEST_PACKAGES) --all-targets -- -D warnings
 
-lint: ## the linters of Python, shell, JavaScript, C, Go and Java; needs what .ci/install installs
+lint: ## the linters of Python, shell, JavaScript, C, Go, Java and the GitHub workflow; needs what .ci/install installs
 	.ci/checks/lint/run.sh
 
 alerts: ## test the Prometheus alert rules; needs promtool

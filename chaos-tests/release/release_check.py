@@ -1,0 +1,229 @@
+"""Runs the parts that have not yet passed on these programs, and prints one table of all parts.
+
+Succeeds only if every part has passed, whichever were selected. See docs/releasing.md.
+"""
+
+import argparse
+import fcntl
+import hashlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import state
+from parts import PARTS, Part
+from state import PASSED, UNFINISHED, Record
+
+ROOT = Path(__file__).resolve().parents[2]
+PROGRAMS = ("kuorum", "kuorum-server", "kuorum-broker", "kuorum-controller")
+SLOTS = 4
+PORTS_PER_SLOT = 1000
+CLEANUP_SECONDS = 90
+# These would make a suite do less, or test other programs or another cluster.
+CLEARED = """
+    ALLOW_DYNAMIC ARCH ARCHIVE ARGS BIN_DIR CASE CHART_VALUES CHECK_IMAGE CLIENTS DEV EXAMPLES FROM
+    HARNESS_BIN_DIR HOSTS MAKEFLAGS MAKELEVEL MAKEOVERRIDES MATRIX MB MFLAGS MINUTES PAGE_DIR PARTS
+    PAYMENTS RF SAMPLE SCALE SCENARIO SECURE SEED SEEDS SET SINGLE_NODE SUITE
+""".split()
+
+
+def git(*words: str) -> str:
+    return subprocess.check_output(["git", "-C", ROOT, *words], text=True).strip()
+
+
+def select(parts: Sequence[Part], names: list[str]) -> list[Part]:
+    if names == ["none"]:
+        return []
+    known = {part.name: part for part in parts}
+    if unknown := [name for name in names if name not in known]:
+        raise ValueError(f"no part is called {', '.join(unknown)}; there are: {' '.join(known)}")
+    return [known[name] for name in names or known]
+
+
+def require_shipped(directory: Path) -> None:
+    """Keeps the table from calling another build's programs `shipped`."""
+    for name in PROGRAMS:
+        if not (directory / name).is_file():
+            raise ValueError(f"{directory / name} is missing: run `make static`")
+        if b"INTERP" in subprocess.check_output(["readelf", "--program-headers", directory / name]):
+            raise ValueError(f"{directory / name} is not static: FROM takes `make static`'s output")
+
+
+def execute(part: Part, environment: dict[str, str], log: Path) -> str:
+    with log.open("w") as output:
+        child = subprocess.Popen(
+            ["bash", "-xc", part.command],
+            cwd=ROOT,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+        )
+    try:
+        if status := child.wait(part.timeout_seconds):
+            return f"FAILED: exit status {status}"
+    except subprocess.TimeoutExpired:
+        return "FAILED: timed out"
+    finally:
+        if child.poll() is None:
+            interrupt(child, environment)
+    if part.must_print.encode() not in log.read_bytes():
+        return f"FAILED: did not print '{part.must_print}'"
+    return PASSED
+
+
+def interrupt(child: subprocess.Popen[bytes], environment: dict[str, str]) -> None:
+    """Most suites remove their servers on Ctrl-C. `harness faults` leaves its cluster running."""
+    for number in (signal.SIGINT, signal.SIGKILL):
+        with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+            os.killpg(child.pid, number)
+            child.wait(CLEANUP_SECONDS)
+    subprocess.run([ROOT / "deploy/cluster.sh", "down"], env=environment, check=False)
+
+
+@dataclass
+class Check:
+    builds: dict[str, Path]
+    state_file: Path
+    work: Path
+    port_base: int
+
+    def checksum(self, part: Part) -> str:
+        # `cargo install` builds its own programs, from the same source as the shipped ones.
+        build = "shipped" if part.build == "release" else part.build
+        names = (*PROGRAMS, "sim", "sim-shells") if build == "chaos" else PROGRAMS
+        files = [self.builds[build] / name for name in names]
+        if build == "arm64":
+            # The two exchange their data.
+            files += [self.builds["shipped"] / name for name in PROGRAMS]
+        if part.sources:
+            listed = git("ls-files", "--cached", "--others", "--exclude-standard", *part.sources)
+            files += [ROOT / name for name in sorted(listed.splitlines())]
+        digest = hashlib.sha256()
+        for path in files:
+            with path.open("rb") as file:
+                digest.update(hashlib.file_digest(file, "sha256").digest())
+        return digest.hexdigest()[:16]
+
+    def standing(self, part: Part) -> tuple[Record, int]:
+        try:
+            checksum = self.checksum(part)
+        except FileNotFoundError as error:
+            return Record(part.name, "", f"{state.NOT_RUN}: {error.filename} is missing"), 0
+        return state.latest(state.load(self.state_file), part.name, checksum)
+
+    @contextmanager
+    def slot(self) -> Iterator[int]:
+        """Reserves a number that no other running check has."""
+        self.work.mkdir(parents=True, exist_ok=True)
+        for number in range(SLOTS):
+            with (self.work / f"slot-{number}.lock").open("w") as lock:
+                try:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except BlockingIOError:
+                    continue
+                yield number
+                return
+        raise ValueError(f"{SLOTS} checks are already running in {self.work}")
+
+    def environment(self, slot: int, out: Path) -> dict[str, str]:
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if name not in CLEARED and not name.startswith("KUORUM_")
+        }
+        # Suites keep their clusters beside the installed clients, so slots cannot share those.
+        clients = ROOT / inherited.get("CONFORMANCE_DIR", ".conformance")
+        paths = {build.upper(): directory for build, directory in self.builds.items()} | {
+            "OUT": out,
+            "CLUSTER_DIR": out / "cluster",
+            "CHAOS_DIR": out / "chaos",
+            "PARITY_DIR": out / "parity",
+            "CONFORMANCE_DIR": clients / f"slot-{slot}" if slot else clients,
+        }
+        ports = dict.fromkeys(
+            ("PORT_BASE", "CHAOS_PORT_BASE", "CONFORMANCE_PORT_BASE", "PARITY_PORT"),
+            str(self.port_base + slot * PORTS_PER_SLOT),
+        )
+        return inherited | ports | {name: str(path) for name, path in paths.items()}
+
+    def run(self, parts: Sequence[Part]) -> None:
+        with self.slot() as slot:
+            for part in parts:
+                print(f"{time.strftime('%T')} {part.name}, on {part.build}", flush=True)
+                with (self.work / f"{part.lock or part.name}.lock").open("w") as lock:
+                    # The holder's own timeout bounds this wait.
+                    fcntl.flock(lock, fcntl.LOCK_EX)
+                    print(f"  {self.run_part(part, slot)}", flush=True)
+
+    def run_part(self, part: Part, slot: int) -> str:
+        before, _ = self.standing(part)
+        if before.result == PASSED:
+            return "passed earlier"
+        if not before.checksum:
+            return before.result
+        commit = git("describe", "--always", "--dirty", "--exclude=*")
+        state.append(self.state_file, Record(part.name, before.checksum, UNFINISHED, commit))
+        out = Path(tempfile.mkdtemp(prefix=f"{part.name}.", dir=self.work))
+        print(f"  {out / 'log'}", flush=True)
+        start = time.monotonic()
+        result = execute(part, self.environment(slot, out), out / "log")
+        seconds = round(time.monotonic() - start)
+        if self.standing(part)[0].checksum != before.checksum:
+            result = "FAILED: what it tests changed meanwhile"
+        state.append(self.state_file, Record(part.name, before.checksum, result, commit, seconds))
+        return result
+
+    def report(self, parts: Sequence[Part]) -> bool:
+        """Prints the table in Markdown, and returns whether every part has passed."""
+        rows = [["Part", "Build", "Checksum", "Commit", "Runs", "Minutes", "Result"], ["---"] * 7]
+        remaining = []
+        for part in parts:
+            record, runs = self.standing(part)
+            effort = [str(runs), f"{record.seconds / 60:.0f}"]
+            rows += [
+                [part.name, part.build, record.checksum, record.commit, *effort, record.result]
+            ]
+            if record.result != PASSED:
+                remaining.append(part.name)
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        for row in rows:
+            print(f"| {' | '.join(map(str.ljust, row, widths))} |")
+        print(f"\nrelease-check: {len(parts) - len(remaining)} of {len(parts)} parts have passed")
+        if remaining:
+            print(f'release-check: FAILED; still to pass: PARTS="{" ".join(remaining)}"')
+        return not remaining
+
+
+def main() -> None:
+    builds = ("shipped", "chaos", "arm64")
+    parser = argparse.ArgumentParser(description=__doc__)
+    for option in (*builds, "state", "work"):
+        parser.add_argument(f"--{option}", type=lambda path: Path(path).resolve(), required=True)
+    parser.add_argument("--port-base", type=int, required=True)
+    parser.add_argument("parts", nargs="*", help="all by default; `none` only prints the table")
+    options = parser.parse_args()
+    directories = {build: getattr(options, build) for build in builds}
+    check = Check(directories, options.state, options.work, options.port_base)
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
+    try:
+        chosen = select(PARTS, options.parts)
+        require_shipped(options.shipped)
+        with suppress(KeyboardInterrupt):
+            check.run(chosen)
+        sys.exit(0 if check.report(PARTS) else 1)
+    except (OSError, ValueError, subprocess.CalledProcessError) as error:
+        sys.exit(f"release-check: {error}")
+
+
+if __name__ == "__main__":
+    main()
