@@ -3,6 +3,8 @@
 # paths that they have in the images of Apache, Bitnami, Confluent and Strimzi.
 #
 #   deploy/test-image/lay-out.sh ROOT BUSYBOX BASH
+#
+# EMULATOR runs a BUSYBOX of another architecture.
 set -euo pipefail
 here=$(dirname "$0")
 root=$1
@@ -30,7 +32,7 @@ script() { # line path…
 install -D "$2" "$root$scripts/busybox"
 install -D "$3" "$root$scripts/bash"
 install "$here"/{kafka-*,launch,nc,netstat,runner,zookeeper-server-start}.sh "$root$scripts"
-for applet in $("$2" --list); do link $scripts/busybox {/usr,}"/bin/$applet"; done
+for applet in $("${EMULATOR:-env}" "$2" --list); do link $scripts/busybox {/usr,}"/bin/$applet"; done
 # BusyBox's shell would prefer its own nc, and lacks the /dev/tcp that health checks use.
 link $scripts/bash {/usr,}/bin/{sh,bash}
 link $scripts/nc.sh {/usr,}/bin/nc
@@ -38,7 +40,7 @@ link $scripts/netstat.sh {/usr,}/bin/netstat
 link $scripts/runner.sh {/usr,}/bin/{env,timeout}
 
 link /usr/local/bin/kuorum /usr/{local/,}bin/cub
-for name in kafka-{topics,cluster,broker-api-versions,console-{producer,consumer},consumer-groups}; do
+for name in kafka-{acls,topics,cluster,broker-api-versions,console-{producer,consumer},consumer-groups}; do
     tool "$name" /usr/local/bin/kuorum
 done
 for name in kafka-{configs,server-start,storage} zookeeper-server-start; do

@@ -4,6 +4,7 @@
 //! Invariant: an option is honoured or refused by name. Results are written in Kafka's format, and
 //! a failure exits with 1.
 
+mod acls;
 mod cluster;
 mod configs;
 mod connection;
@@ -31,6 +32,8 @@ pub(crate) enum Tool {
     KafkaTopics(topics::Topics),
     /// Show and change the settings of topics, brokers and groups, and users' passwords
     KafkaConfigs(configs::Configs),
+    /// Add, list and remove ACLs
+    KafkaAcls(acls::Acls),
     /// Show the API versions of each broker
     KafkaBrokerApiVersions(cluster::ApiVersions),
     /// Show the cluster's id
@@ -66,6 +69,7 @@ impl Tool {
             Self::KafkaConsoleConsumer(tool) => Box::pin(tool.run()).await,
             Self::KafkaConsumerGroups(tool) => Box::pin(tool.run()).await,
             Self::KafkaCluster(tool) => Box::pin(tool.run()).await,
+            Self::KafkaAcls(tool) => Box::pin(tool.run()).await,
             Self::Cub(tool) => Box::pin(tool.run()).await,
         };
         result.map_err(|failure| Failure::usage(failure.message))

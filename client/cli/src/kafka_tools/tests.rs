@@ -19,6 +19,7 @@ fn the_program_name_selects_the_tool() {
         "kafka-console-consumer --bootstrap-server a:1 --topic t --consumer.config f",
         "kafka-consumer-groups --bootstrap-server a:1 --describe --all-groups",
         "kafka-cluster.sh cluster-id -b :1 --config f",
+        "kafka-acls.sh --bootstrap-server a:1 --list --principal User:a --topic t",
         "cub kafka-ready -b a:1 1 30",
     ] {
         parse(line).expect(line).expect(line);
