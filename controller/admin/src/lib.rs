@@ -1,7 +1,7 @@
 //! The HTTP admin API, served on `admin.listener`.
 //!
 //! Invariant: every controller accepts requests, but only the active one makes changes. A request
-//! is forwarded at most once. Every non-2xx response is an RFC 9457 problem. Metadata lists are
+//! is forwarded at most twice. Every non-2xx response is an RFC 9457 problem. Metadata lists are
 //! served from memory, while runtime state such as offsets, groups and transactions is fetched from
 //! brokers.
 
@@ -46,7 +46,7 @@ use auth::permission::Permission::{
 };
 use auth::permission::Route;
 pub use auth::security::Security;
-use auth::{guard, login, permission, read_only, session};
+use auth::{guard, login, permission, read_only, remote_users, session};
 use http::problem::{ApiError, ProblemCode};
 pub use http::web_page::{PageFile, WebPage};
 use http::{context, ignored_input, openapi, relay, web_page};
@@ -144,6 +144,7 @@ pub fn relayed(admin: Admin) -> Router {
     Router::new()
         .nest(BASE_PATH, api(admin.clone()))
         .route(audit::OWN_PATH, get(audit::own))
+        .route(remote_users::PATH, get(remote_users::serve))
         .fallback(unknown_path)
         .layer(DefaultBodyLimit::max(BODY_BYTES))
         .layer(middleware::from_fn(login::forwarded))

@@ -100,6 +100,28 @@ fn column<'a>(page: &'a Value, field: &str) -> Vec<&'a str> {
     items.filter_map(|item| item[field].as_str()).collect()
 }
 
+/// Such a controller used to answer 503, although a load balancer sends it a share of the requests.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_that_lost_its_disk_checks_logins_and_forwards() {
+    let mut api = Api::start(3, "enforce").await;
+    api.ok("admin", "PUT /users/bob", json!({ "password": "secret" }))
+        .await;
+    api.catch_up().await;
+    api.cluster.stop_one(api.to).await;
+    let data = &api.cluster.configs[&api.to].metadata_log_dir;
+    std::fs::remove_dir_all(data).unwrap();
+    kuorum_controller::identity::format(data, CLUSTER, api.to).unwrap();
+    api.cluster.start_one(api.to).await;
+
+    let topics = api.ok("admin", "GET /topics", Value::Null).await;
+    assert_eq!(column(&topics, "name"), ["orders", "payroll"]);
+    assert_eq!(api.call("bob", "GET /brokers", Value::Null).await.0, 403);
+    assert_eq!(api.call("eve", "GET /brokers", Value::Null).await.0, 401);
+    let route = format!("POST /quorum/voters/{}/replace", api.to);
+    let replaced = api.ok("admin", &route, json!({})).await;
+    assert_eq!(replaced["voters"], json!([1, 2, 3]));
+}
+
 #[tokio::test]
 async fn every_route_refuses_a_stranger_and_a_user_without_acls() {
     let api = Api::start(3, "enforce").await;

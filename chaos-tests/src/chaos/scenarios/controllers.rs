@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use kuorum_admin_api::Quorum;
 
 use super::{Lab, Mutation, NOTHING, Scenario};
 use crate::cluster::Process;
@@ -37,12 +36,14 @@ async fn replace_each(lab: &Lab) -> Result<()> {
         lab.faults.start(Process::Controller(id))?;
         lab.topic(&format!("without-{id}"), 1, 3, &[]).await?;
         lab.flow(&stream, 3 * RATE).await?;
-        let url = format!("{}/api/v1/quorum", lab.admin.controllers()[id as usize - 1]);
-        let own: Quorum = serde_json::from_str(&lab.admin.text(&url).await?)?;
+        let url = format!("{}/metrics", lab.admin.controllers()[id as usize - 1]);
+        let metrics = lab.admin.text(&url).await?;
+        let log_end = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("kafka_server_raftmetrics_log_end_offset "));
         ensure!(
-            own.log_end_offset == 0,
-            "the empty controller {id} was taken for the old voter, and has received {} entries",
-            own.log_end_offset
+            log_end == Some("0"),
+            "the empty controller {id} was taken for the old voter: its log ends at {log_end:?}"
         );
         let began = Instant::now();
         lab.kuorum(&["quorum", "replace", &id.to_string()])?;

@@ -20,6 +20,7 @@ use kuorum_transport::http::client::RequestBuilder;
 use kuorum_transport::http::login::{Identity, LoginError};
 use kuorum_transport::{Instant, Peer};
 
+use super::remote_users;
 use super::session_store::Session;
 use crate::http::context::RequestContext;
 use crate::http::problem::{ApiError, ProblemCode};
@@ -78,6 +79,7 @@ pub(crate) async fn authenticate(
     if is_public(&admin, request.method(), request.uri().path()) {
         return next.run(request).await;
     }
+    remote_users::refresh(&admin).await;
     let (mut head, body) = request.into_parts();
     let session = session(&admin, &peer, &head.headers);
     let identity = match &session {
@@ -164,12 +166,19 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
     Some((principal, address))
 }
 
-/// Returns a lookup of SCRAM credentials in the current metadata.
+/// Returns a lookup of SCRAM credentials in the current metadata, or else in [`remote_users`].
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
     let image = admin.quorum.image();
-    move |user: &str, mechanism| image.scram_credential(user, mechanism).cloned()
+    let remote = remote_users::current(admin);
+    move |user: &str, mechanism: ScramMechanism| match &remote {
+        None => image.scram_credential(user, mechanism).cloned(),
+        Some(remote) => remote
+            .iter()
+            .find(|entry| entry.user == user && entry.mechanism == mechanism)
+            .map(|entry| entry.credential.clone()),
+    }
 }
 
 /// Returns the name of the session cookie. It includes the node id, because browsers share cookies
@@ -209,9 +218,8 @@ pub(crate) fn reject(admin: &Admin, error: &LoginError) -> Response {
     let detail = error.client_message();
     let problem = match error {
         LoginError::Overloaded => ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, detail),
-        // A controller without metadata knows no SCRAM users, so the rejection does not mean that
-        // the password is wrong.
-        LoginError::Rejected(_) if admin.quorum.published().applied_end() == 0 => {
+        // Without the cluster's SCRAM users, a rejection does not mean that the password is wrong.
+        LoginError::Rejected(_) if !remote_users::are_known(admin) => {
             let detail = "cannot verify the credentials: this controller has no metadata yet";
             ApiError::no_controller(None, detail)
         }

@@ -10,6 +10,7 @@ pub(super) mod guard;
 pub(super) mod login;
 pub(super) mod permission;
 pub(super) mod read_only;
+pub(super) mod remote_users;
 pub(super) mod security;
 pub(super) mod session;
 pub(super) mod session_store;

@@ -9,6 +9,7 @@ use kuorum_transport::audit::{AuditLog, AuditOptions};
 use kuorum_transport::http::login::{Authenticator, LoginOptions};
 use kuorum_transport::jwks::KeySets;
 
+use super::remote_users::RemoteUsers;
 use super::session_store::{SessionLimits, SessionStore};
 
 /// The admin listener's authenticator, sessions, authorizer settings and audit log.
@@ -20,6 +21,7 @@ pub struct Security {
     pub key_sets: KeySets,
     pub(crate) authenticator: Authenticator,
     pub(crate) sessions: SessionStore,
+    pub(crate) remote_users: RemoteUsers,
     /// `None` if there is no authorizer.
     pub(crate) mode: Option<AuthorizerMode>,
     pub authorizer: AuthorizerOptions,
@@ -59,6 +61,7 @@ impl Security {
                 max_lifetime: config.admin_session_max,
                 max_count: config.admin_max_sessions,
             }),
+            remote_users: RemoteUsers::default(),
             mode: security.authorizer,
             authorizer: AuthorizerOptions {
                 super_users: security

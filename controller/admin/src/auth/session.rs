@@ -12,6 +12,7 @@ use kuorum_transport::http::login::{Credential, Identity};
 use kuorum_transport::{Instant, Peer};
 
 use super::login::{Caller, cookie_name, reject, users};
+use super::remote_users;
 use crate::Admin;
 use crate::http::context::Json;
 use crate::http::extract::{Body, NoParameters, Query};
@@ -53,6 +54,7 @@ pub(crate) async fn create(
             return ApiError::kafka(ErrorCode::InvalidRequest, detail).into_response();
         }
     };
+    remote_users::refresh(&admin).await;
     let (authenticator, users) = (&admin.security.authenticator, users(&admin));
     // Do not accept a session cookie as the credential for logging in, because a session could then
     // renew itself forever.

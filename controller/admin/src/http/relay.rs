@@ -1,6 +1,7 @@
 //! Forwards admin requests to the active controller.
 //!
-//! Invariant: a request is forwarded at most once, over the quorum listener, and never redirected.
+//! Invariant: members of the quorum forward a request at most once, over the quorum listener, and
+//! never redirect it. A controller outside the quorum first passes it to a member.
 //! Without an active controller the response is 503, except for the health and quorum endpoints.
 //! 503 means that nothing was done. If the outcome is unknown, the response is 504.
 
@@ -82,21 +83,16 @@ pub(crate) async fn to_active(
         }
         return handle_locally(&admin, request, next).await;
     }
-    let me = admin.quorum.identity().controller_id;
     let hops = request.headers().contains_key(HEADER_HOPS);
-    let active = admin
-        .quorum
-        .leader()
-        .filter(|leader| *leader != me)
-        .and_then(|leader| Some((leader, admin.quorum.voter(leader)?.address)));
-    let (request, why) = match active {
-        Some((leader, address)) if !hops => {
+    let is_relayed = request.headers().contains_key(HEADER_FROM);
+    let (request, why) = match next_hop(&admin, is_relayed).await {
+        Some(hop) if !hops => {
             let (parts, body) = request.into_parts();
             let Ok(bytes) = axum::body::to_bytes(body, BODY_BYTES).await else {
                 let detail = format!("the body is larger than {BODY_BYTES} bytes");
                 return ApiError::new(ProblemCode::BodyTooLarge, detail).into_response();
             };
-            let failure = match forward(&admin, leader, &address, &parts, bytes.clone()).await {
+            let failure = match forward(&admin, &hop, &parts, bytes.clone()).await {
                 Ok(response) => return response,
                 Err(failure) => failure,
             };
@@ -107,8 +103,8 @@ pub(crate) async fn to_active(
             let request = Request::from_parts(parts, Body::from(bytes));
             (request, failure.why)
         }
-        Some((leader, _)) => {
-            let why = format!("controller {leader} has just become active");
+        Some(Hop { id, .. }) => {
+            let why = format!("controller {id} has just become active");
             (request, why)
         }
         None if !admin.quorum.is_initialised() => {
@@ -124,6 +120,32 @@ pub(crate) async fn to_active(
         return handle_locally(&admin, request, next).await;
     }
     ApiError::no_controller(active_id(&admin), why).into_response()
+}
+
+/// The controller to which a request is forwarded.
+struct Hop {
+    id: ControllerId,
+    address: String,
+    /// If not, it is any member of the quorum, and may forward the request itself.
+    is_active: bool,
+}
+
+async fn next_hop(admin: &Admin, is_relayed: bool) -> Option<Hop> {
+    // No leader talks to a controller that is new or has lost its disk, but a load balancer may.
+    let knows_quorum = admin.quorum.is_initialised();
+    let (id, address) = if knows_quorum {
+        let leader = active_id(admin)?;
+        (leader, admin.quorum.voter(leader)?.address)
+    } else if is_relayed {
+        return None;
+    } else {
+        admin.quorum.find_member().await?
+    };
+    Some(Hop {
+        id,
+        address,
+        is_active: knows_quorum,
+    })
 }
 
 /// Why the active controller did not respond.
@@ -151,11 +173,10 @@ pub(crate) fn request(
         .header(HEADER_VERSION, VERSION)
 }
 
-/// Forwards a request to the active controller.
+/// Forwards a request, and returns the response.
 async fn forward(
     admin: &Admin,
-    leader: ControllerId,
-    address: &str,
+    hop: &Hop,
     head: &Parts,
     body: Bytes,
 ) -> Result<Response, ForwardError> {
@@ -164,10 +185,18 @@ async fn forward(
         .uri
         .path_and_query()
         .map_or("/", |target| target.as_str());
-    let mut forwarded = request(admin, head.method.clone(), leader, address, target)
-        .header(HEADER_HOPS, "1")
+    let id = hop.id;
+    let role = if hop.is_active {
+        "active"
+    } else {
+        "in the quorum"
+    };
+    let mut forwarded = request(admin, head.method.clone(), id, &hop.address, target)
         .header(HEADER_REQUEST_ID, &context.id)
         .body(body);
+    if hop.is_active {
+        forwarded = forwarded.header(HEADER_HOPS, "1");
+    }
     if let Some(caller) = head.extensions.get::<Caller>() {
         forwarded = caller.forward(forwarded);
     }
@@ -179,16 +208,16 @@ async fn forward(
             Ok(Ok(response)) => Ok(into_response(response)),
             Ok(Err(error)) => Err(ForwardError {
                 was_sent: !error.is_connect(),
-                why: format!("controller {leader} is active but did not respond: {error}"),
+                why: format!("controller {id} is {role} but did not respond: {error}"),
             }),
             Err(_) => Err(ForwardError {
                 was_sent: true,
-                why: format!("controller {leader} is active but did not respond"),
+                why: format!("controller {id} is {role} but did not respond"),
             }),
         },
-        () = replaced(admin, leader) => Err(ForwardError {
+        () = replaced(admin, id), if hop.is_active => Err(ForwardError {
             was_sent: true,
-            why: format!("controller {leader} did not respond and is no longer active"),
+            why: format!("controller {id} did not respond and is no longer active"),
         }),
     }
 }

@@ -1,6 +1,6 @@
 //! Queries the voters for their identity and supported features.
 //!
-//! Invariant: a response counts only if its cluster, node and directory ids match the voter's.
+//! Invariant: a response counts as a voter's only if its cluster, node and directory ids match.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use super::{ControllerId, ControllerInfo, Quorum, Status};
 /// Timeout of one attempt to fetch a voter's features. Two attempts must fit in the time that a
 /// broker waits for a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
+/// How long a controller that does not answer delays the search for a member.
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of probing a voter's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +96,29 @@ impl Quorum {
             return None;
         }
         join_all(others).await.into_iter().flatten().next()
+    }
+
+    /// Looks for another controller of this cluster that has metadata, at the configured addresses.
+    /// Returns the id and address of the one that has applied the most.
+    pub async fn find_member(&self) -> Option<(ControllerId, String)> {
+        let me = self.identity();
+        let ask = |address: String| async move {
+            let request = self.inner.network.fetch_info(&address);
+            let info = tokio::time::timeout(MEMBER_TIMEOUT, request)
+                .await
+                .ok()?
+                .ok()?;
+            let is_member = info.cluster_id == me.cluster_id
+                && info.directory_id != me.directory_id
+                && info.applied_end > Some(0);
+            is_member.then_some((info.applied_end, info.controller_id, address))
+        };
+        let configured = self.config().addresses.iter();
+        let requests: Vec<_> = configured
+            .map(|(_, address)| ask(address.clone()))
+            .collect();
+        let (_, id, address) = join_all(requests).await.into_iter().flatten().max()?;
+        Some((id, address))
     }
 
     /// Asks every voter and learner which feature levels it supports.

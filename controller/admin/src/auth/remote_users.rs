@@ -1,0 +1,97 @@
+//! SCRAM credentials for a controller that has no metadata, for example after it lost its disk. It
+//! reads them from a member of the quorum, so that it can authenticate the requests that it forwards.
+//!
+//! Invariant: passwords stay on the controller that received them. The credentials are served only
+//! on the quorum listener, whose metadata feed has them too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Method;
+use kuorum_security::{ScramCredential, ScramMechanism};
+use kuorum_transport::http::client::read_body;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use crate::Admin;
+use crate::http::relay;
+
+/// The path, below `/relay`, at which a controller serves its credentials.
+pub(crate) const PATH: &str = "/credentials";
+/// Anybody can try to log in, so this also limits the requests that strangers can cause.
+const MAX_AGE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UserCredential {
+    pub user: String,
+    pub mechanism: ScramMechanism,
+    #[serde(with = "kuorum_security::credential::stored")]
+    pub credential: ScramCredential,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct RemoteUsers {
+    /// Locked during a fetch, so that concurrent logins share it.
+    fetched_at: tokio::sync::Mutex<Option<Instant>>,
+    credentials: Mutex<Option<Arc<[UserCredential]>>>,
+}
+
+/// Fetches the credentials, if this controller needs them and has no recent ones.
+pub(crate) async fn refresh(admin: &Admin) {
+    if has_metadata(admin) || admin.config.admin.security.sasl.is_none() {
+        return;
+    }
+    let users = &admin.security.remote_users;
+    let mut fetched_at = users.fetched_at.lock().await;
+    if fetched_at.is_none_or(|time| time.elapsed() >= MAX_AGE) {
+        let fetched = timeout(TIMEOUT, Box::pin(fetch(admin))).await;
+        *users.credentials.lock() = fetched.ok().flatten().map(Arc::from);
+        *fetched_at = Some(Instant::now());
+    }
+}
+
+/// Returns what the last fetch gave, unless this controller has metadata of its own.
+pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
+    match has_metadata(admin) {
+        true => None,
+        false => admin.security.remote_users.credentials.lock().clone(),
+    }
+}
+
+/// Whether this controller knows the cluster's users, from either source.
+pub(crate) fn are_known(admin: &Admin) -> bool {
+    has_metadata(admin) || current(admin).is_some()
+}
+
+/// Serves this controller's credentials to another controller.
+pub(crate) async fn serve(State(admin): State<Admin>) -> Json<Vec<UserCredential>> {
+    let image = admin.quorum.image();
+    let mut all = Vec::new();
+    for user in image.scram_users() {
+        for (mechanism, credential) in image.scram_credentials(user) {
+            all.push(UserCredential {
+                user: user.to_owned(),
+                mechanism,
+                credential: credential.clone(),
+            });
+        }
+    }
+    Json(all)
+}
+
+fn has_metadata(admin: &Admin) -> bool {
+    admin.quorum.published().applied_end() > 0
+}
+
+async fn fetch(admin: &Admin) -> Option<Vec<UserCredential>> {
+    let (id, address) = admin.quorum.find_member().await?;
+    let request = relay::request(admin, Method::GET, id, &address, PATH);
+    let response = request.send().await.ok()?;
+    let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
+    serde_json::from_slice(&body.ok()?).ok()
+}
