@@ -15,6 +15,30 @@ use rustix::fs::Access;
 
 use crate::settings::{METADATA_DIRECTORY, Settings};
 
+/// The files that Kuorum or Kafka keeps at the top of a directory.
+/// Checkpoints and segments are recognised by their form.
+const NODE_FILES: [&str; 17] = [
+    "audit.jsonl",
+    "damage",
+    "durable-end",
+    "initial-users",
+    "journal",
+    "journal-header",
+    "log-start",
+    "partition.metadata",
+    "purged",
+    "quorum-id",
+    "quorum-state",
+    "quorum-voters",
+    "scrub-progress",
+    "snapshot",
+    "standalone",
+    "superseded",
+    "vote",
+];
+/// The files of a segment are named after an offset with this many digits.
+const OFFSET_DIGITS: usize = 20;
+
 /// What a directory holds.
 #[derive(Debug)]
 enum State {
@@ -194,13 +218,15 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         return Ok(State::Formatted(meta.with_context(context)?));
     }
     // A directory still counts as empty if it holds only hidden files, `lost+found`, the temporary
-    // file of an interrupted format, or another of the node's directories.
+    // file of an interrupted format, another of the node's directories, or somebody else's plain
+    // files, such as the one in which a start script keeps the cluster id.
     let is_data = |name: &String| {
         let is_other_directory = all.iter().any(|other| other.starts_with(path.join(name)));
         !(name.starts_with('.')
             || name == "lost+found"
             || name.starts_with(META_PROPERTIES)
-            || is_other_directory)
+            || is_other_directory
+            || (path.join(name).is_file() && !is_node_file(name)))
     };
     match names.into_iter().filter(is_data).min() {
         None => Ok(State::Empty),
@@ -210,6 +236,17 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
             path.display()
         ),
     }
+}
+
+/// Whether a file shows that a node has used its directory.
+fn is_node_file(name: &str) -> bool {
+    let original = match name.rsplit_once('.') {
+        Some((original, "crc" | "damaged" | "tmp")) => original,
+        _ => name,
+    };
+    NODE_FILES.contains(&original)
+        || original.ends_with("-checkpoint")
+        || name.bytes().take_while(u8::is_ascii_digit).count() == OFFSET_DIGITS
 }
 
 fn check_identity(

@@ -75,6 +75,23 @@ async fn kafkas_server_properties_works_after_format_standalone() {
 }
 
 #[test]
+fn a_start_scripts_own_files_on_the_volume_are_left_alone() {
+    let sandbox = Sandbox::new();
+    std::fs::create_dir_all(sandbox.path("data")).unwrap();
+    let files =
+        ["clusterID", "snapshot.sh", "started-1"].map(|name| sandbox.path("data").join(name));
+    for file in &files {
+        std::fs::write(file, "kept").unwrap();
+    }
+    for _start in 0..2 {
+        Process::ready(&mut sandbox.command(APACHE, "")).stop(Signal::TERM);
+    }
+    for file in &files {
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "kept");
+    }
+}
+
+#[test]
 fn format_creates_private_directories_and_leaves_existing_ones_alone() {
     use std::os::unix::fs::PermissionsExt;
 
