@@ -62,7 +62,13 @@ enum Command {
         source: Recover,
     },
     /// Check the settings, and print those that are not built-in defaults.
-    Settings(Config),
+    Settings {
+        #[command(flatten)]
+        config: Config,
+        /// Also load the key stores and trust stores.
+        #[arg(long)]
+        certificates: bool,
+    },
     /// Exit with 0 if the node with these settings is ready.
     Health {
         #[command(flatten)]
@@ -154,8 +160,14 @@ fn execute(command: Command) -> Result<()> {
             let controller = controller.context("recover needs `controller` in process.roles")?;
             print([recover::run(&controller, &source)?])
         }
-        Command::Settings(config) => {
+        Command::Settings {
+            config,
+            certificates,
+        } => {
             let settings = config.load()?;
+            if certificates {
+                settings.check_certificates()?;
+            }
             let warnings = settings
                 .choices
                 .iter()

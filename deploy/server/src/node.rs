@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use kuorum_broker::broker::{self, Broker, Environment, Failure};
 use kuorum_broker::loggers::Loggers;
-use kuorum_broker::tls::Certificates;
 use kuorum_controller::controller::Controller;
 use kuorum_metadata::command::NewTopic;
 use kuorum_process::Ended;
@@ -94,15 +93,7 @@ impl Node {
         // Check the ports and certificates before any directory is formatted. The broker and the
         // controller check them too, but only after formatting.
         ports::check(&settings)?;
-        settings
-            .broker
-            .as_ref()
-            .map(Certificates::load)
-            .transpose()?;
-        let of_controller = settings.controller.as_ref();
-        of_controller
-            .map(kuorum_controller::tls::Certificates::load)
-            .transpose()?;
+        settings.check_certificates()?;
         directories::prepare(&settings)?;
 
         let (node_id, version) = (settings.node_id, env!("CARGO_PKG_VERSION"));

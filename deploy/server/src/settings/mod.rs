@@ -197,6 +197,17 @@ impl Settings {
         })
     }
 
+    /// Checks that the key stores and trust stores of both roles can be loaded.
+    pub fn check_certificates(&self) -> Result<()> {
+        if let Some(config) = &self.broker {
+            kuorum_broker::tls::Certificates::load(config)?;
+        }
+        if let Some(config) = &self.controller {
+            kuorum_controller::tls::Certificates::load(config)?;
+        }
+        Ok(())
+    }
+
     /// Returns the settings that are not built-in defaults. The values of secrets are empty.
     pub fn given(&self) -> BTreeMap<&str, &str> {
         let controller = self.controller.iter().flat_map(|config| &config.given);

@@ -123,3 +123,30 @@ fn a_directory_with_other_data_is_not_formatted() {
         assert_refused(&sandbox, "", cause);
     }
 }
+
+#[test]
+fn a_directory_with_a_nodes_file_is_not_formatted() {
+    for name in [
+        "00000000000000000000.log",
+        "journal",
+        "journal.damaged",
+        "replication-offset-checkpoint",
+        "vote",
+    ] {
+        let sandbox = Sandbox::new();
+        std::fs::create_dir_all(sandbox.path("data")).unwrap();
+        std::fs::write(sandbox.path("data").join(name), "").unwrap();
+        assert_refused(&sandbox, "", &format!("contains {name} but no meta"));
+    }
+}
+
+#[test]
+fn settings_loads_the_certificates_only_on_request() {
+    let sandbox = Sandbox::new();
+    let tls = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT_HOST:SSL\n\
+               KAFKA_SSL_KEYSTORE_LOCATION=/missing.pem";
+    let mut command = sandbox.command(APACHE, tls);
+    Process::spawn(command.arg("settings")).exits_with(0);
+    let output = Process::spawn(command.arg("--certificates")).exits_with(1);
+    assert!(output.contains("/missing.pem"), "{output}");
+}

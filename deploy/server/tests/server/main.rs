@@ -7,5 +7,6 @@ mod links;
 mod settings;
 mod single_node;
 mod starting;
+mod stateful_set;
 mod support;
 mod surroundings;

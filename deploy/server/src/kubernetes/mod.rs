@@ -1,19 +1,22 @@
 //! The steps that the Helm chart runs in containers of their own, because the image has no shell.
 
+mod api;
+mod replacer;
+pub mod stateful_set;
+
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use clap::Subcommand;
-use kuorum_security::{Source, Store, TlsOptions};
 use kuorum_transport::http::client::{Client, RequestBuilder, read_body};
-use kuorum_transport::tls::Connector;
+
+use self::api::Api;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Above the 1.5 MiB to which etcd limits an object.
 const MAX_BODY_BYTES: usize = 4 << 20;
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 #[derive(Debug, Subcommand)]
 pub enum Step {
@@ -30,6 +33,12 @@ pub enum Step {
         #[arg(required = true)]
         controllers: Vec<String>,
     },
+    /// Keep replacing the lost pods that Kubernetes skips while a lower one is not ready.
+    ReplacePods {
+        namespace: String,
+        #[arg(required = true)]
+        stateful_sets: Vec<String>,
+    },
 }
 
 impl Step {
@@ -41,33 +50,17 @@ impl Step {
                 fs::write(&file, value).with_context(|| format!("cannot write {}", file.display()))
             }
             Self::CheckScale { last, controllers } => check_scale(last, &controllers).await,
+            Self::ReplacePods {
+                namespace,
+                stateful_sets,
+            } => replacer::run(&namespace, &stateful_sets).await,
         }
     }
 }
 
 async fn node_label(node: &str, label: &str) -> Result<String> {
-    let variable = |name| std::env::var(name).with_context(|| format!("{name} is not set"));
-    let host = variable("KUBERNETES_SERVICE_HOST")?;
-    let port = variable("KUBERNETES_SERVICE_PORT")?;
-    let address = match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    };
-    let account = Path::new(SERVICE_ACCOUNT);
-    let token = fs::read_to_string(account.join("token")).context("the pod has no token")?;
-    let connector = Connector::new(&TlsOptions {
-        trust_store: Some(Store {
-            source: Source::File(account.join("ca.crt")),
-            password: None,
-        }),
-        ..TlsOptions::default()
-    })?;
-    let request = Client::new(TIMEOUT, Some(connector))
-        .get(&address, &format!("/api/v1/nodes/{node}"))
-        .header("authorization", format!("Bearer {}", token.trim()));
-    let (is_success, body) = send(request).await?;
-    ensure!(is_success, "the API server answered {body}");
-    let node: serde_json::Value = serde_json::from_str(&body)?;
+    let node = Api::of_pod()?.get(&format!("/api/v1/nodes/{node}")).await?;
+    let node = node.context("it does not exist")?;
     match node["metadata"]["labels"][label].as_str() {
         None | Some("") => bail!("it has no such label: add it, or change racks.label"),
         Some(value) => Ok(value.to_owned()),
@@ -81,7 +74,7 @@ async fn check_scale(last: i32, controllers: &[String]) -> Result<()> {
     let mut errors = Vec::new();
     for address in controllers {
         match send(client.get(address, &path)).await {
-            Ok((true, _)) => return Ok(()),
+            Ok((200, _)) => return Ok(()),
             Ok((_, body)) if body.contains("[+] active\n[-] no-replicas") => bail!(
                 "brokers with ids above {last} still have replicas: run `kuorum brokers \
                  decommission ID` for each, and wait until they are empty"
@@ -97,13 +90,13 @@ async fn check_scale(last: i32, controllers: &[String]) -> Result<()> {
     )
 }
 
-/// Returns whether the response has a success status, and its body.
-async fn send(request: RequestBuilder) -> Result<(bool, String)> {
+/// Returns the response's status and body.
+async fn send(request: RequestBuilder) -> Result<(u16, String)> {
     let exchange = async {
         let response = request.send().await?;
-        let is_success = response.status().is_success();
+        let status = response.status().as_u16();
         let body = read_body(response.into_body(), MAX_BODY_BYTES).await?;
-        Ok((is_success, String::from_utf8_lossy(&body).into_owned()))
+        Ok((status, String::from_utf8_lossy(&body).into_owned()))
     };
     let result = tokio::time::timeout(TIMEOUT, exchange).await;
     result.context("no answer in time")?
