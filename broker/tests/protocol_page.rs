@@ -11,8 +11,9 @@ use kuorum_broker::api::handlers::TABLE;
 const INTRODUCTION: &str = "\
 # The protocol
 
-This page lists the Kafka APIs that a broker serves. It is generated from the table in
-`broker/src/api/handlers/mod.rs`.
+<!-- Generated from broker/src/api/handlers/mod.rs. -->
+
+This page lists the Kafka APIs that a broker serves.
 
 *Advertised* versions are those in the ApiVersions response, and *served* versions are those that
 work. They differ because some old clients enable a feature only if a certain low version is
@@ -93,15 +94,26 @@ leader recompresses batches that use a different codec. `max.message.bytes` then
 and after recompression.
 ";
 
-const DIFFERENCES: &str = concat!(
-    "
+const DIFFERENCES: &str = "
 ## Differences from Kafka
-[`make parity`](../chaos-tests/parity/README.md) sends the same requests to Kuorum and to Apache Kafka
-4.4, and fails on any difference in the responses that is not in this table. `*` stands for any text.
+Responses are compared field by field with those of Apache Kafka 4.4. An application may notice these
+differences. [The full list](../chaos-tests/parity/intended.md) adds rare and invalid requests, and
+gives each reason.
 
-",
-    include_str!("../../chaos-tests/parity/intended.md")
-);
+| Request | In Kuorum |
+|--|--|
+| Metadata | The response waits for a topic that the request creates. |
+| Produce, AddPartitionsToTxn, EndTxn | [Errors around retries](exactly-once.md#retries-and-sequences) are safer. A replaced producer always stays fenced. |
+| Fetch | Consumers [see gaps](storage.md#reading-a-compacted-log) instead of empty batches. A follower serves only consumers of its own rack. |
+| ListOffsets | The highest timestamp is sought only among readable records. |
+| DescribeGroups | A KIP-848 group is described, where Kafka calls it dead. |
+| ConsumerGroupHeartbeat | A static member may join again under its own member id. |
+| DescribeShareGroupOffsets | The start offset is current. Kafka stores it one acknowledgement late. |
+| DescribeConfigs | Kuorum's own settings are listed too. |
+| AlterConfigs | A default for topics cannot be set for one broker. `num.partitions` can change without a restart. |
+| DescribeQuorum | Every broker is an observer, even where a controller has the same id. |
+| Logins | A token's scopes are not read, and ES512 is refused. [Some certificates](security.md#which-certificates-are-accepted) are treated differently. |
+";
 
 fn page() -> String {
     let mut rows: Vec<_> = TABLE.iter().collect();

@@ -12,7 +12,9 @@ use kuorum_metadata::config_def::{
 const INTRODUCTION: &str = "\
 # Configuration
 
-This page lists every setting. It is generated from `controller/metadata/src/config_def/`. Names, types and defaults are Kafka's, except
+<!-- Generated from controller/metadata/src/config_def/. -->
+
+This page lists every setting. Names, types and defaults are Kafka's, except
 for settings marked \"Kuorum only\". Brokers and controllers ignore each other's settings, and reject unknown ones with a suggestion.
 [deploy/config](../deploy/config) has a commented file for each role.
 
@@ -91,7 +93,7 @@ fn page() -> String {
                 true => format!(" {} |", synonyms(key)),
                 false => String::new(),
             };
-            let doc = key.doc.replace('|', "\\|");
+            let doc = description(key);
             writeln!(
                 page,
                 "| `{}` | {} | {} |{cluster_keys} {doc} |",
@@ -103,6 +105,15 @@ fn page() -> String {
         }
     }
     page
+}
+
+/// A cluster key refers to its topic key instead of repeating that key's description.
+fn description(key: &ConfigKey) -> String {
+    let may_refer = key.scope == Scope::Cluster && !key.doc.starts_with("No effect");
+    match topic_keys().find(|topic_key| may_refer && topic_key.doc == key.doc) {
+        Some(topic_key) => format!("Topics' default for [`{}`](#topics).", topic_key.name),
+        None => key.doc.replace('|', "\\|"),
+    }
 }
 
 fn kind(kind: &Kind) -> String {

@@ -1,4 +1,5 @@
-//! The cases in which a part of the promise does not apply. docs/faults.md gives the reasons.
+//! The cases in which a part of the promise does not apply. The reasons are in
+//! docs/internals/faults.md.
 //!
 //! Invariant: no exception covers a lost, changed or hidden record, or writes that stop.
 
@@ -80,7 +81,10 @@ mod tests {
 
     #[test]
     fn every_exception_is_documented() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/internals/faults.md"
+        );
         let page = std::fs::read_to_string(path).unwrap();
         for pattern in [
             NEEDS_NEW_DISK,

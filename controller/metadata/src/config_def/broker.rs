@@ -70,7 +70,7 @@ settings! {
         /// How long a follower may lag behind the leader before it is removed from the ISR.
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
         /// The number of fetchers that replicate from each leader. Each can use one core. As many
-        /// again carry bulk data. At most 64 run, and only one below `kuorum.version` 4.
+        /// again carry bulk data. At most 64 run.
         num_replica_fetchers: usize = "num.replica.fetchers", int(1), "1", dynamic();
         /// The minimum number of bytes that a follower's fetch waits for.
         replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";

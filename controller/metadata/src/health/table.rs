@@ -620,11 +620,11 @@ codes! {
     }
     ArchiveNeedsUpgrade = "ARCHIVE_NEEDS_UPGRADE", Notice, Cluster {
         meaning: "nothing is archived yet",
-        remedy: "set kuorum.version=4 with `kuorum features upgrade`",
+        remedy: "finish the upgrade with `kuorum features upgrade`",
     }
     RestoreUnfinished = "RESTORE_UNFINISHED", Notice, Cluster {
         meaning: "the older records of these restored partitions are only in the archive",
-        remedy: "`kuorum archive copy-inherited` brings them back to the replicas, from kuorum.version 5",
+        remedy: "`kuorum archive copy-inherited` brings them back to the replicas once any upgrade is finished",
     }
     MirrorSourceTopicMissing = "MIRROR_SOURCE_TOPIC_MISSING", Notice, Cluster {
         meaning: "these mirrors have topics that their source no longer lists",
