@@ -14,8 +14,15 @@ clusterDomain: cluster.local
 # Labels for every object and pod.
 commonLabels: {}
 priorityClassName: ""
-# Parallel starts pods even while another cannot start, but an update then does not wait for pods that are down.
+# With Parallel, an update does not wait for pods that are down.
 podManagementPolicy: OrderedReady
+# Runs the pod replacer, which may create pods in the namespace. Without it, Kubernetes replaces a lost pod
+# only once those with lower numbers are ready.
+replacePods: true
+# Checks the new settings with the new image before an upgrade or a rollback.
+checkSettings: true
+# The resources of the pod replacer and of that check.
+toolResources: { requests: { cpu: 10m, memory: 32Mi }, limits: { cpu: 500m, memory: 128Mi } }
 
 serviceAccount:
   create: false

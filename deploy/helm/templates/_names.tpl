@@ -7,6 +7,10 @@
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{- define "kuorum.clusterId" -}}
+{{ .Values.clusterId | default (printf "%s-%s" .Release.Namespace .Release.Name | trunc 64) }}
+{{- end }}
+
 {{- define "kuorum.selector" -}}
 app.kubernetes.io/name: kuorum
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

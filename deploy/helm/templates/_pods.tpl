@@ -30,3 +30,65 @@ securityContext:
   capabilities: { drop: [ALL] }
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
+
+{{/* The variables of a node. Takes (list $ role), as do the next two. */}}
+{{- define "kuorum.env" -}}
+{{- $ := first . }}{{ $role := last . -}}
+- { name: CLUSTER_ID, value: {{ include "kuorum.clusterId" $ | quote }} }
+- { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+- { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
+{{- if and $.Values.auth.secret (eq $role "controller") }}
+- { name: KUORUM_ADD_SCRAM_FILE, value: "/etc/kuorum-users/{{ $.Values.auth.usersFile }}" }
+{{- end }}
+{{- with (get $.Values $role).env }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}
+
+{{- define "kuorum.mounts" -}}
+{{- $ := first . }}{{ $role := last . -}}
+- { name: data, mountPath: /var/lib/kafka/data }
+- { name: settings, mountPath: /etc/kuorum, readOnly: true }
+{{- if $.Values.tls.secret }}
+- { name: tls, mountPath: /etc/kuorum-tls, readOnly: true }
+{{- end }}
+{{- if and $.Values.auth.secret (eq $role "controller") }}
+- { name: users, mountPath: /etc/kuorum-users, readOnly: true }
+{{- end }}
+{{- with (get $.Values $role).extraVolumeMounts }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}
+
+{{/* The volumes of those mounts, apart from `data` and `settings`. */}}
+{{- define "kuorum.volumes" -}}
+{{- $ := first . }}{{ $role := last . }}
+{{- with $.Values.tls.secret }}
+- { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
+{{- end }}
+{{- if and $.Values.auth.secret (eq $role "controller") }}
+- { name: users, secret: { secretName: {{ quote $.Values.auth.secret }}, defaultMode: 0440 } }
+{{- end }}
+{{- with (get $.Values $role).extraVolumes }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}
+
+{{/* The service account's token, for the containers that call the API server. */}}
+{{- define "kuorum.tokenVolume" -}}
+{ name: token, projected: { sources: [serviceAccountToken: { path: token }, configMap: { name: kube-root-ca.crt }] } }
+{{- end }}
+
+{{- define "kuorum.tokenMount" -}}
+{ name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+{{- end }}
+
+{{/* With --reuse-values, a release has none of the values that are newer than its first chart. */}}
+{{- define "kuorum.toolResources" -}}
+{{ .Values.toolResources | default .Values.controller.resources | toJson }}
+{{- end }}
+
+{{/* Not empty for the tag of a release before 0.5.0. */}}
+{{- define "kuorum.isOldTag" -}}
+{{ regexFind `^v?0\.[1-4]\.` (default "" .) }}
+{{- end }}
+
+{{/* Not empty if the release runs the pod replacer wherever one is needed. */}}
+{{- define "kuorum.replacesPods" -}}
+{{- $isOld := include "kuorum.isOldTag" (.Values.controller.imageTag | default .Values.image.tag) }}
+{{- if and (ne (toString .Values.replacePods) "false") (not $isOld) }}true{{ end }}
+{{- end }}

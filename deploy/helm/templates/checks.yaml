@@ -29,6 +29,15 @@
     {{- $cause := printf "Kubernetes cannot change podManagementPolicy from %s in place" $policy }}
     {{- fail (printf "%s. Run `%s`, which leaves the pods running, and upgrade again" $cause $command) }}
   {{- end }}
+
+  {{- /* Once pods are ready with the installed id, it is the id of their volumes. */}}
+  {{- $status := $existing.status | default dict }}
+  {{- if and $status.readyReplicas (eq $status.currentRevision $status.updateRevision) }}
+    {{- $variable := first (first $existing.spec.template.spec.containers).env }}
+    {{- if and (eq $variable.name "CLUSTER_ID") (ne $variable.value (include "kuorum.clusterId" $)) }}
+      {{- fail (printf "clusterId must stay %s: the nodes would refuse their volumes" $variable.value) }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- range list .Values.commonLabels .Values.controller.podLabels .Values.broker.podLabels }}

@@ -1,9 +1,10 @@
 {{- $name := include "kuorum.name" . }}
+{{- /* Without the replacer, a controller must count as ready before the next one is created. */}}
+{{- $controllerProbe := ternary "/readyz?ordered-start" "/readyz" (not (include "kuorum.replacesPods" .)) }}
 {{- range $role := list "controller" "broker" }}
 {{- $values := get $.Values $role }}
 {{- $firstId := include "kuorum.firstId" $role }}
 {{- $isBroker := eq $role "broker" }}
-{{- $hasUsers := and $.Values.auth.secret (not $isBroker) }}
 {{- $hasRack := and ($.Values.racks).label $isBroker }}
 ---
 apiVersion: apps/v1
@@ -84,21 +85,13 @@ spec:
           resources: {{ toJson $values.resources }}
           volumeMounts:
             - { name: rack, mountPath: /etc/kuorum-rack }
-            - { name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            - {{ include "kuorum.tokenMount" $ }}
       {{- end }}
       containers:
         - name: {{ $role }}
           {{- include "kuorum.container" (list $ $values.imageTag) | nindent 10 }}
           command: [kuorum-server, run, --config, /etc/kuorum/$(POD_NAME).properties]
-          env:
-            - name: CLUSTER_ID
-              value: {{ $.Values.clusterId | default (printf "%s-%s" $.Release.Namespace $.Release.Name | trunc 64) | quote }}
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
-            {{- if $hasUsers }}
-            - { name: KUORUM_ADD_SCRAM_FILE, value: "/etc/kuorum-users/{{ $.Values.auth.usersFile }}" }
-            {{- end }}
-            {{- with $values.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          env: {{- include "kuorum.env" (list $ $role) | nindent 12 }}
           ports:
             {{- if $isBroker }}
             - { name: client, containerPort: 9092 }
@@ -124,37 +117,22 @@ spec:
           readinessProbe:
             httpGet:
               port: http
-              path: {{ ternary "/readyz?include=in-sync" "/readyz?ordered-start" $isBroker | quote }}
+              path: {{ ternary "/readyz?include=in-sync" $controllerProbe $isBroker | quote }}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson $values.resources }}
           volumeMounts:
-            - { name: data, mountPath: /var/lib/kafka/data }
-            - { name: settings, mountPath: /etc/kuorum, readOnly: true }
-            {{- if $.Values.tls.secret }}
-            - { name: tls, mountPath: /etc/kuorum-tls, readOnly: true }
-            {{- end }}
-            {{- if $hasUsers }}
-            - { name: users, mountPath: /etc/kuorum-users, readOnly: true }
-            {{- end }}
+            {{- include "kuorum.mounts" (list $ $role) | nindent 12 }}
             {{- if $hasRack }}
             - { name: rack, mountPath: /etc/kuorum-rack, readOnly: true }
             {{- end }}
-            {{- with $values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - { name: settings, configMap: { name: {{ $name }}-{{ $role }} } }
-        {{- with $.Values.tls.secret }}
-        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
-        {{- end }}
-        {{- if $hasUsers }}
-        - { name: users, secret: { secretName: {{ quote $.Values.auth.secret }}, defaultMode: 0440 } }
-        {{- end }}
+        {{- include "kuorum.volumes" (list $ $role) | nindent 8 }}
         {{- if $hasRack }}
         - { name: rack, emptyDir: {} }
-        - name: token
-          projected: { sources: [serviceAccountToken: { path: token }, configMap: { name: kube-root-ca.crt }] }
+        - {{ include "kuorum.tokenVolume" $ }}
         {{- end }}
-        {{- with $values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
