@@ -1,28 +1,31 @@
-"""Installs the Helm chart against a real API server, and runs its pods.
+"""Runs the Helm chart on a real cluster. docs/kubernetes.md says what it needs."""
 
-CHART_VALUES names a file of further values, such as longer timeouts for a busy machine.
-"""
-
+import contextlib
 import json
 import os
-import signal
-import subprocess
+import secrets
+import shutil
+import sys
+import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
+import chart_faults
 import clients
-from containers import DEPLOY, build_images
-from control_plane import ZONE, ZONE_LABEL, ControlPlane
-from kubelet import Kubelet
-from network import GATEWAY, Network, main, require, run, wait_for
+from checking import CHECKOUT, Failure, require, run, wait_for
+from release import CHART, Cluster, Release, image_values
 
-CHART = str(DEPLOY / "helm")
+# The commit of the previous release.
+PREVIOUS = "3fc22a2"
+# The longest that a write may wait during an update of healthy pods.
+MAX_PAUSE_SECONDS = 3.5
 BALANCED = "external.type=LoadBalancer,external.allowUnauthenticated=true"
-NEW_SETTING = r"--set-json=config.log\.retention\.ms=864000000"
 REFUSED = {
     "broker.replicas=2": "lower it in config",
     "broker.replica=4": "replica",
     "controller.replicas=5": "must stay 3",
+    "clusterId=other": "clusterId must stay",
     r"config.node\.id=7": "sets node.id itself",
     "auth.secret=users": "needs tls.secret",
     "external.type=NodePort": "would open the cluster",
@@ -31,203 +34,215 @@ REFUSED = {
 }
 
 
-def helm(namespace: str, *options: str) -> list[str]:
-    command = ["helm", "upgrade", "--install", "kuorum", CHART, f"--namespace={namespace}"]
-    extra = os.environ.get("CHART_VALUES")
-    return [*command, *([f"--values={extra}"] if extra else []), *options]
-
-
-def create_namespace(name: str) -> None:
-    run("kubectl", "create", "namespace", name)
-    run("kubectl", "label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
-
-
-def create_secret(namespace: str, name: str, *files: str | Path) -> None:
-    sources = [f"--from-file={it}" for it in files]
-    run("kubectl", f"--namespace={namespace}", "create", "secret", "generic", name, *sources)
-
-
-def with_defaults(kubelet: Kubelet, _programs: Path) -> None:
-    run(*helm("open"))
-    kubelet.settle()
-    domain = "open.svc.cluster.local"
-    clients.commit_a_transaction({"bootstrap.servers": f"kuorum-bootstrap.{domain}:9092"})
-    admin = f"--admin=http://kuorum-admin.{domain}:9132"
-    kubelet.running["kuorum-broker-1"].execute("kuorum", "status", admin)
-    print("default values: six restricted pods start, and a transaction commits")
+def defaults(release: Release) -> None:
+    release.install()
+    clients.commit_a_transaction(release.client)
+    release.kubectl(
+        "exec", "kuorum-broker-1", "--", "kuorum", "status", "--admin=kuorum-admin:9132"
+    )
+    print("  six restricted pods start, and a transaction commits")
 
     for values, advice in REFUSED.items():
-        done = subprocess.run(helm("open", f"--set={values}"), capture_output=True, text=True)
-        require(done.returncode != 0 and advice in done.stderr, f"{values} gave: {done.stderr}")
+        release.refuse_upgrade(f"--set={values}", advice)
     host = "--set-literal=external.host=kafka-{id}.example.com"
     annotation = "--set-literal=external.annotations.name=kafka-{id}"
-    run(*helm("open", f"--set={BALANCED}", host, annotation, "--dry-run=server"))
-    print(f"{len(REFUSED)} sets of wrong values are refused")
+    release.upgrade(f"--set={BALANCED}", host, annotation, "--dry-run=server")
+    print(f"  {len(REFUSED)} sets of wrong values are refused")
 
-    run(*helm("open", "--set=broker.replicas=4"))
-    kubelet.settle()
-    require((len(kubelet.running), kubelet.restarts) == (7, 0), "a new broker restarted others")
-    print("a fourth broker joins, and no other restarts")
-    scale_down(kubelet, admin)
-
-    # In this check, a Service's name gives only the address of its newest pod.
-    brokers = ",".join(f"kuorum-broker-{n}.kuorum-nodes.{domain}:9092" for n in (1, 2, 3))
-    update_while_two_are_down(kubelet, {"bootstrap.servers": brokers})
-
-    run("kubectl", "--namespace=open", "delete", "pods", "--all", "--wait=false")
-    kubelet.step()
-    kubelet.settle()
-    clients.read_back({"bootstrap.servers": brokers})
-    print("after all pods were deleted, they start again with their records")
+    scale(release)
+    release.helm("uninstall", "kuorum", "--wait", "--cascade=foreground")
+    require(not release.pods(), "a pod outlived its release")
+    release.install("--set=replacePods=false")
+    clients.read_back(release.client)
+    print("  installed again without the pod replacer, the nodes start with their records")
 
 
-def scale_down(kubelet: Kubelet, admin: str) -> None:
-    def kuorum(line: str) -> None:
-        kubelet.running["kuorum-broker-1"].execute("kuorum", *line.split(), admin)
-
-    kuorum("topics create spread --partitions 4")
-    for command in (helm("open", "--reset-values"), "helm rollback kuorum 1 -n open".split()):
-        kubelet.hook_output = ""
-        require(not kubelet.succeeds(*command), f"{command} removed a broker with replicas")
-        require("still have replicas" in kubelet.hook_output, kubelet.hook_output)
-    kubelet.settle()
-    require(len(kubelet.running) == 7, "a refused command stopped a broker")
+def scale(release: Release) -> None:
+    six = release.ready()
+    release.upgrade("--wait", "--set=broker.replicas=4")
+    seven = release.ready()
+    require(six.items() < seven.items(), "a new broker restarted others")
+    release.kuorum("topics create spread --partitions 4")
+    release.refuse_upgrade("--set=broker.replicas=3", "still have replicas")
+    release.refuse("still have replicas", "rollback", "kuorum", "1")
+    require(release.ready() == seven, "a refused command stopped a broker")
     # Helm leaves a refused rollback pending, which only another rollback ends.
-    require(kubelet.succeeds(*"helm rollback kuorum 2 -n open".split()), kubelet.hook_output)
-    kuorum("brokers decommission 4")
-    require(kubelet.succeeds(*helm("open", "--reset-values")), kubelet.hook_output)
-    kubelet.settle()
-    require(len(kubelet.running) == 6, "the empty broker was not removed")
-    print("an upgrade and a rollback refuse to remove that broker until it is decommissioned")
+    release.helm("rollback", "kuorum", "2")
+    release.kuorum("brokers decommission 4")
+    release.upgrade("--set=broker.replicas=3")
+    wait_for("broker 4 to go", lambda: release.pods().keys() == six.keys(), interval=2)
+    print("  a fourth broker joins, and can be removed only once it is decommissioned")
 
 
-def update_while_two_are_down(kubelet: Kubelet, settings: clients.Settings) -> None:
-    down = [kubelet.running[f"kuorum-{it}"].server() for it in ("broker-1", "controller-1001")]
-    for pid in down:
-        os.kill(pid, signal.SIGSTOP)
-    kubelet.restarts = 0
-    kubelet.step()
-    run(*helm("open", NEW_SETTING))
-    deadline = time.monotonic() + 15
-    kubelet.work_until("15 s", lambda: time.monotonic() > deadline)
-    require(kubelet.restarts == 0, "a pod was stopped while another of its role was down")
-    print("an update waits while a broker and a controller are down")
-
-    for pid in down:
-        os.kill(pid, signal.SIGCONT)
-    pod = kubelet.api.call("GET", f"{kubelet.base}/pods/kuorum-broker-1")
-    # The broker may answer one probe before it learns that it was fenced.
-    admin = f"--admin=http://kuorum-admin.{kubelet.domain}:9132"
-    status = kubelet.running["kuorum-broker-2"].command(["kuorum", "brokers", "list", admin])
-    wait_for("broker 1", lambda: run(*status).count("active") == 3)
-    wait_for("its replicas", lambda: kubelet.probe(pod, "readinessProbe"))
-    writer = clients.Writer(settings)
-    kubelet.stale_seconds, writer.longest_wait = 25, 0
-    kubelet.settle()
-    count, wait = writer.verify(), f"{writer.longest_wait:.1f} s"
-    require(kubelet.restarts == 6, f"expected 6 restarts, but saw {kubelet.restarts}")
-    require(writer.longest_wait <= 3.5, f"with stale names, a write waited {wait}")
-    print(f"it goes on under names that are stale for 25 s: {count} writes, the slowest in {wait}")
+def faults(release: Release) -> None:
+    release.install()
+    writer = clients.Writer(release.client)
+    chart_faults.run_all(release, writer)
+    names = release.pods()
+    release.kubectl("delete", "pods", "--all")
+    release.wait_until_ready(*names)
+    print(f"  after all pods were deleted, none of {writer.verify()} writes failed or was lost")
 
 
-def create_certificates(programs: Path, directory: Path, namespace: str) -> None:
+@contextlib.contextmanager
+def rolling_update(what: str, release: Release, writer: clients.Writer) -> Iterator[None]:
+    """Requires the block to replace every pod, without a long pause of the writes."""
+    before, writer.longest_wait = release.ready(), 0
+    yield
+    replaced = release.ready().items() - before.items()
+    require(len(replaced) == len(release.pods()), f"{what} replaced only {replaced}")
+    writer.wait_for_progress()
+    report = f"{what}: the slowest write took {writer.longest_wait:.1f} s"
+    require(writer.longest_wait <= MAX_PAUSE_SECONDS, report)
+    print(f"  {report}")
+
+
+def upgrade(release: Release) -> None:
+    archive = release.work / "previous.tgz"
+    tree = f"{PREVIOUS}:deploy/helm"
+    run("git", "-C", CHECKOUT, "archive", "--prefix=kuorum/", f"--output={archive}", tree)
+    image = os.environ.get("CHART_OLD_IMAGE") or load(Path(os.environ["BEFORE"]))
+    release.install(image_values(image), chart=archive)
+    writer = clients.Writer(release.client)
+    with rolling_update("the upgrade from the previous release", release, writer):
+        release.upgrade("--wait", image_values(release.image))
+    chart_faults.run_all(release, writer)
+    with rolling_update("the rollback", release, writer):
+        release.helm("rollback", "kuorum", "1", "--wait")
+    print(f"  none of {writer.verify()} writes failed or was lost")
+
+
+def machine_addresses(release: Release) -> list[str]:
+    path = '{.items[*].status.addresses[?(@.type=="InternalIP")].address}'
+    return release.kubectl("get", "nodes", f"-ojsonpath={path}").split()
+
+
+def create_certificates(release: Release) -> Path:
     """Runs the command of docs/kubernetes.md."""
     pods = [f"broker-{n}" for n in (1, 2, 3)] + [f"controller-{n}" for n in (1001, 1002, 1003)]
     names = [f"{pod}.kuorum-nodes" for pod in pods] + ["bootstrap", "admin"]
-    hosts = "+".join([f"kuorum-{name}.{namespace}.svc.cluster.local" for name in names] + [GATEWAY])
-    run(programs / "kuorum", "security", "init", f"--nodes=kuorum={hosts}", f"--dir={directory}")
+    hosts = [f"kuorum-{name}.{release.domain}" for name in names] + machine_addresses(release)
+    nodes, files = f"--nodes=kuorum={'+'.join(hosts)}", release.work / "security"
+    run(release.programs / "kuorum", "security", "init", nodes, f"--dir={files}")
+    return files
 
 
-def secured(kubelet: Kubelet, programs: Path) -> None:
-    files = kubelet.work / "security"
-    create_certificates(programs, files, "secured")
-    create_secret("secured", "tls", files / "nodes/kuorum/node.pem", files / "ca.pem")
-    create_secret("secured", "users", files / "admin.scram")
+def secured(release: Release) -> None:
+    files = create_certificates(release)
+    release.create_secret("tls", files / "nodes/kuorum/node.pem", files / "ca.pem")
+    release.create_secret("users", files / "admin.scram")
     values = "--set=tls.secret=tls,auth.secret=users,external.type=NodePort"
-    # As the chart of 0.3.0 did.
-    run(*helm("secured", values, "--set=podManagementPolicy=Parallel"))
-    kubelet.settle()
+    release.install(values, "--set=podManagementPolicy=Parallel")
     lines = (files / "admin.librdkafka.properties").read_text().splitlines()
     settings = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
-    settings["bootstrap.servers"] = f"{GATEWAY}:31091,{GATEWAY}:31092"
+    machine = machine_addresses(release)[0]
+    settings["bootstrap.servers"] = f"{machine}:31091,{machine}:31092"
     clients.commit_a_transaction(settings)
-    admin = "--admin=https://kuorum-admin.secured.svc.cluster.local:9132"
-    run(programs / "kuorum", "status", admin, f"--command-config={files}/admin.properties")
-    print("TLS, logins and node ports: a transaction commits from outside")
+    release.login = [f"--command-config={files}/admin.properties"]
+    release.kuorum("status")
+    print("  TLS, logins and node ports: a transaction commits from outside")
 
+    release.refuse_upgrade("--set=tls.keyStore=missing.pem", "missing.pem")
     writer = clients.Writer(settings)
-    update = helm("secured", values, NEW_SETTING)
-    refusal = subprocess.run(update, capture_output=True, text=True).stderr
-    require("--cascade=orphan" in refusal, f"a new podManagementPolicy gave: {refusal}")
-    run(*refusal.split("`")[1].split())
-    run(*update)
-
-    def before_stop(pod: str) -> None:
-        is_safe = "controller" in pod or writer.smallest_isr() == 3
-        require(is_safe, f"{pod} is stopped before the previous broker is in sync")
-
-    kubelet.settle(before_stop)
-    require(kubelet.restarts == 6, f"expected 6 restarts, but saw {kubelet.restarts}")
-    print(f"from Parallel to OrderedReady: none of {writer.verify()} writes failed or was lost")
+    ordered = "--set=podManagementPolicy=OrderedReady"
+    advice = release.refuse_upgrade(ordered, "--cascade=orphan").split("`")[1]
+    release.kubectl(*advice.split()[1:])
+    with rolling_update("from Parallel to OrderedReady", release, writer):
+        release.upgrade("--wait", ordered, r"--set=config.num\.partitions=2")
+    chart_faults.lost_controller_volume(release, writer)
+    print(f"  none of {writer.verify()} writes failed or was lost")
 
 
-def smallest_with_tls(kubelet: Kubelet, programs: Path) -> None:
+def smallest(release: Release) -> None:
     """Uses the entries of a Secret of type kubernetes.io/tls."""
-    files = kubelet.work / "security"
-    create_certificates(programs, files, "small")
+    files = create_certificates(release)
     store = files / "nodes/kuorum/node.pem"
     run("openssl", "pkey", "-in", store, "-out", files / "tls.key")
     run("openssl", "x509", "-in", store, "-out", files / "tls.crt")
-    create_secret("small", "tls", files / "tls.key", files / "tls.crt", f"ca.crt={files}/ca.pem")
-    values = "--set=tls.secret=tls,tls.keyStore=,tls.trustStore=ca.crt"
-    run("kubectl", "create", "priorityclass", "high", "--value=1000")
-    extras = {
-        "racks.label": ZONE_LABEL,
-        "priorityClassName": "high",
+    release.create_secret("tls", files / "tls.key", files / "tls.crt", f"ca.crt={files}/ca.pem")
+    values = {
+        "tls": {"secret": "tls", "keyStore": "", "trustStore": "ca.crt"},
+        # Not every cluster has zones, but every machine has this label.
+        "racks.label": "kubernetes.io/os",
+        "priorityClassName": release.namespace,
         "commonLabels.team": "payments",
         "broker.podLabels.tier": "data",
+        "broker.env": [{"name": "STORE", "value": "/extra/ca.crt"}],
         "broker.extraVolumes": [{"name": "extra", "secret": {"secretName": "tls"}}],
         "broker.extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
-        "broker.config": {"ssl.truststore.location": "/extra/ca.crt"},
+        "broker.config": {"ssl.truststore.location": "${env:STORE}"},
     }
-    options = [f"--set-json={key}={json.dumps(value)}" for key, value in extras.items()]
-    run(*helm("small", values, f"--values={CHART}/values-single.yaml", *options))
-    kubelet.settle()
-    clients.commit_a_transaction(
-        {
-            "bootstrap.servers": "kuorum-bootstrap.small.svc.cluster.local:9092",
-            "security.protocol": "SSL",
-            "ssl.ca.location": str(files / "ca.pem"),
-        }
-    )
-    print("one broker and one controller, with tls.key and tls.crt: a transaction commits")
+    options = [f"--set-json={key}={json.dumps(value)}" for key, value in values.items()]
+    release.kubectl("create", "priorityclass", release.namespace, "--value=-1")
+    try:
+        release.install(f"--values={CHART}/values-single.yaml", *options)
+        # The check of the settings needs the node's variables and volumes.
+        release.upgrade("--wait")
+    finally:
+        release.kubectl("delete", "priorityclass", release.namespace)
+    tls = {"security.protocol": "SSL", "ssl.ca.location": str(files / "ca.pem")}
+    clients.commit_a_transaction(release.client | tls)
+    print("  one broker and one controller, with tls.key and tls.crt: a transaction commits")
 
-    [pod] = kubelet.api.call("GET", f"{kubelet.base}/pods?labelSelector=team,tier")["items"]
-    require(pod["spec"]["priority"] == 1000, "the priority class is not used")
+    pod = release.pods()["broker-1"]
+    require(pod["metadata"]["labels"].keys() >= {"team", "tier"}, "a label is missing")
+    require(pod["spec"]["priority"] == -1, "the priority class is not used")
     config = "/etc/kuorum/kuorum-broker-1.properties"
-    settings = kubelet.running["kuorum-broker-1"].execute("kuorum-server", "settings", config)
-    require(f"broker.rack={ZONE}" in settings, f"the zone is not the rack:\n{settings}")
-    print("the broker has its zone as its rack, and its labels, priority and extra volume")
+    settings = release.kubectl("exec", "kuorum-broker-1", "--", "kuorum-server", "settings", config)
+    require("broker.rack=linux" in settings, f"the label is not the rack:\n{settings}")
+    print("  the broker has its rack, labels, priority and extra volume")
 
 
-def check(programs: Path, work: Path, network: Network) -> None:
-    os.environ.update({f"HELM_{it}_HOME": f"{work}/helm" for it in ("CACHE", "CONFIG", "DATA")})
-    run("helm", "lint", "--strict", CHART)
+def load(programs: Path) -> str:
+    """Builds an image, gives it to CHART_LOAD, and returns its name."""
+    command = os.environ.get("CHART_LOAD", "")
+    require(command, "set CHART_LOAD, or name images that the cluster has (docs/kubernetes.md)")
+    # With a new name, the cluster cannot run the image of an earlier check.
+    name = f"localhost/kuorum-check-{secrets.token_hex(3)}"
+    with tempfile.TemporaryDirectory() as store:
+        config, archive = Path(store, "storage.conf"), Path(store, "image.tar")
+        config.write_text(
+            f'[storage]\ndriver = "vfs"\ngraphroot = "{store}/root"\nrunroot = "{store}/run"\n'
+        )
+        env = ["env", f"CONTAINERS_STORAGE_CONF={config}", "BUILDAH_ISOLATION=chroot"]
+        script = CHECKOUT / "deploy/package/image.sh"
+        run(*env, "BUILDER=buildah", f"IMAGE={name}", script, programs, seconds=1800)
+        run(*env, "buildah", "push", name, f"docker-archive:{archive}:{name}:latest")
+        run("sh", "-c", f'{command} "$0"', archive)
+    return f"{name}:latest"
+
+
+def check(programs: Path) -> None:
+    parts = {part.__name__: part for part in (smallest, defaults, faults, secured, upgrade)}
+    chosen = os.environ.get("PARTS", "").split() or list(parts)
+    require(set(chosen) <= set(parts), f"PARTS may name {', '.join(parts)}")
+    for tool in ("helm", "kubectl", "openssl"):
+        require(shutil.which(tool), f"install {tool} first")
+    cluster = Cluster.from_environment()
+    has_previous = os.environ.get("BEFORE") or os.environ.get("CHART_OLD_IMAGE")
+    require(has_previous or "upgrade" not in chosen, "the upgrade needs BEFORE or CHART_OLD_IMAGE")
+    # These could point Helm or `kuorum` at another cluster.
+    for name in [name for name in os.environ if name.startswith(("HELM_KUBE", "KUORUM_"))]:
+        del os.environ[name]
+    os.environ.update(KUORUM_PROFILE_FILE=os.devnull)
+
+    run(*cluster.helm(), "lint", "--strict", CHART)
     version = run(programs / "kuorum", "--version").split()[1]
-    chart = run("helm", "show", "chart", CHART)
+    chart = (CHART / "Chart.yaml").read_text()
     require(f"appVersion: {version}\n" in chart, f"set appVersion in Chart.yaml to {version}")
-    build_images(programs, work)
-    api = ControlPlane(work)
-    for namespace, part in (
-        ("small", smallest_with_tls),
-        ("open", with_defaults),
-        ("secured", secured),
-    ):
-        create_namespace(namespace)
-        kubelet = Kubelet(api, network, work, namespace)
-        part(kubelet, programs)
-        kubelet.stop()
+    print(run(*cluster.kubectl(), "version"), end="")
+    image = os.environ.get("CHART_IMAGE") or load(programs)
+    for name in chosen:
+        start, work = time.monotonic(), Path(tempfile.mkdtemp(prefix=f"kuorum-chart-{name}-"))
+        release = Release(cluster, image, programs, work)
+        with release.in_new_namespace():
+            parts[name](release)
+        shutil.rmtree(work)
+        print(f"{name}: passed in {time.monotonic() - start:.0f} s")
 
 
 if __name__ == "__main__":
-    main(["helm", "kubectl", "kube-apiserver", "kube-controller-manager", "etcd", "openssl"], check)
+    try:
+        check(Path(sys.argv[1]).resolve())
+    except Failure as failure:
+        sys.exit(f"chart: {failure}")

@@ -4,9 +4,9 @@ import threading
 import time
 from typing import Any
 
+from checking import require, wait_for
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from network import require, wait_for
 
 Settings = dict[str, Any]
 QUIET = {"log_level": 0, "broker.address.family": "v4"}
@@ -84,10 +84,6 @@ class Writer:
         first = self.sent
         wait_for("more writes", lambda: self.sent > first + 200)
         wait_for("acknowledgements", lambda: self.sent - self.acknowledged < 30)
-
-    def smallest_isr(self) -> int:
-        partitions = self.producer.list_topics(self.TOPIC, 30).topics[self.TOPIC].partitions
-        return min(len(it.isrs) for it in partitions.values())
 
     def verify(self) -> int:
         """Checks that every record was acknowledged, and is there once and in order."""

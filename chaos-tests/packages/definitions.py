@@ -24,9 +24,9 @@ from pathlib import Path
 from typing import Any
 
 import clients
+from checking import Failure, require, run
 from confluent_kafka import Producer
 from engine import READY, TEST_IMAGE, Container, docker, temporary
-from network import Failure, require, run
 
 Definition = dict[str, Any]
 PASSWORD = "changeit"
@@ -39,6 +39,7 @@ USES = {
     "bash": "-c true",
     "nc": "-z {host} {port}",
     "cub": "kafka-ready -b {host}:{port} -c /client.properties 1 60",
+    "kafka-acls": "{connection} --list",
     "kafka-topics": "{connection} --list",
     "kafka-configs": "{connection} --describe --entity-type brokers --entity-default",
     "kafka-broker-api-versions": "{connection}",

@@ -10,9 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from network import require, run, wait_for
+from checking import require, run, wait_for
 
-CHECKOUT = Path(__file__).resolve().parents[2]
 # CHECK_IMAGE names images that are already built.
 IMAGE = os.environ.get("CHECK_IMAGE", "kuorum-check")
 TEST_IMAGE = f"{IMAGE}-test"

@@ -16,9 +16,9 @@ from typing import Any
 
 import clients
 import server
+from checking import CHECKOUT, Failure, require, run, wait_for
 from definitions import definitions
-from engine import CHECKOUT, IMAGE, READY, TEST_IMAGE, Container, docker, new_name, volume
-from network import Failure, require, run, wait_for
+from engine import IMAGE, READY, TEST_IMAGE, Container, docker, new_name, volume
 from tools import start_script, tools
 
 LOCAL = {"bootstrap.servers": "localhost:9092"}

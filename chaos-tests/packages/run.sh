@@ -12,7 +12,7 @@ need_programs "$2" kuorum kuorum-server
 if [[ $1 == images && ${PARTS:-testcontainers} == *testcontainers* ]]; then
     "$checkout/chaos-tests/packages/modules/install.sh"
 fi
-# The check has no network, so cargo must already have the crates that the image's list of dependencies names.
-list_dependencies >/dev/null
+# Fetches what a build of the image needs, while the proxy is still set.
+[[ -n ${CHART_IMAGE:-}${CHECK_IMAGE:-}${ALLOW_DYNAMIC:-} ]] || prepare_notices
 exec env -u http_proxy -u https_proxy -u HTTP_PROXY -u HTTPS_PROXY -u KUORUM_PROFILE PYTHONDONTWRITEBYTECODE=1 \
-    "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" "$checkout/chaos-tests/packages/$1.py" "$2"
+    "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" -u "$checkout/chaos-tests/packages/$1.py" "$2"

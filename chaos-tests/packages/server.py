@@ -6,8 +6,8 @@ import urllib.request
 from pathlib import Path
 
 import clients
-from engine import CHECKOUT, READY, Container, temporary, volume
-from network import require
+from checking import CHECKOUT, require
+from engine import READY, Container, temporary, volume
 
 DEFAULT = "/var/lib/kafka/data"
 PRODUCE = ("kuorum", "produce", "-t", "payments")

@@ -3,11 +3,14 @@
 import re
 from pathlib import Path
 
+from checking import require
 from engine import READY, TEST_IMAGE, Container, docker
-from network import require
 
 CONSUME = "kafka-console-consumer $B --topic t"
 FORMAT = "kafka-storage format -t $(kafka-storage random-uuid) -c /etc/kafka/kafka.properties"
+ACLS = "kafka-acls $B --topic t --allow-principal User:u --operation Read"
+RESOURCE = r"resource `ResourcePattern\(resourceType=TOPIC, name=t, patternType=LITERAL\)`"
+ENTRY = r"\t\(principal=User:u, host=\*, operation=READ, permissionType=ALLOW\)\n\n"
 # Each step is a command, its exit code, and a regular expression for all of its stdout.
 STEPS = [
     ("nc -z localhost 9092", 0, ""),
@@ -68,6 +71,12 @@ STEPS = [
     ("kafka-topics $B --describe --topic t | grep -c Leader", 0, "2\n"),
     ("kafka-topics $B --delete --topic t", 0, ""),
     ("kafka-topics $B --delete --topic t", 1, "Error .* Topic 't' does not exist as expected\n"),
+    (f"{ACLS} --add", 0, f"Adding ACLs for {RESOURCE}: \n {ENTRY}"),
+    (f"{ACLS} --add", 0, "Acl .* already exists.\n"),
+    (f"{ACLS} --remove", 1, "Error .* Add --force to continue.\n"),
+    ("kafka-acls $B --list", 0, f"Current ACLs for {RESOURCE}:\n{ENTRY}"),
+    (f"{ACLS} --remove --force", 0, ""),
+    ("kafka-acls $B --list", 0, ""),
     ("kafka-storage random-uuid", 0, r"\w[\w-]{21}\n"),
     (f"{FORMAT} 2>&1", 1, "Log directory .* is already formatted.*"),
     (f"{FORMAT} --feature a=1 2>&1", 1, ".* lacks --feature.*"),
@@ -76,7 +85,12 @@ STEPS = [
 
 def tools(_programs: Path, _work: Path) -> None:
     wrong = []
-    with Container(image=TEST_IMAGE, env={"B": "--bootstrap-server=localhost:9092"}) as node:
+    env = {
+        "B": "--bootstrap-server=localhost:9092",
+        "KAFKA_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "KAFKA_SUPER_USERS": "User:ANONYMOUS",
+    }
+    with Container(image=TEST_IMAGE, env=env) as node:
         node.wait_for_log(READY)
         for line, code, output in STEPS:
             done = node.attempt("sh", "-c", line)
