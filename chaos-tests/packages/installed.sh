@@ -5,9 +5,12 @@
 #   chaos-tests/packages/installed.sh --cargo   with `cargo install` from a file:// clone of HEAD
 #
 # The package is also installed over one with separate programs, which BEFORE=DIRECTORY can supply.
+# Programs of another architecture run under qemu-user, and without that upgrade.
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
 source "$(dirname "$0")/../../deploy/package/common.sh"
+# shellcheck source=chaos-tests/packages/contents.sh
+source "$checkout/chaos-tests/packages/contents.sh"
 
 (($# == 1)) || die "usage: installed.sh PROGRAMS|--cargo"
 programs=$1
@@ -20,7 +23,9 @@ sed -n '/^## /,$p' "$checkout/README.md" | sed '2,${/^## /,$d}' |
 grep -q 'kuorum consume' "$work/example.sh" || die "the README's first section no longer has its example"
 
 run_example() { # what bin-directory
-    local alone=(env -i --chdir="$work" "HOME=$work" "TMPDIR=$work" "PATH=$2:/usr/bin:/bin") addresses
+    local bin
+    bin=$(runnable "$2" "$work")
+    local alone=(env -i --chdir="$work" "HOME=$work" "TMPDIR=$work" "PATH=$bin:/usr/bin:/bin") addresses
     local deadline=$((SECONDS + 60)) node
     : >"$work/addresses"
     "${alone[@]}" kuorum dev --port 0 >"$work/addresses" 2>"$work/log" &
@@ -58,9 +63,15 @@ fi
 need man man-db
 "$checkout/deploy/package/dist.sh" "$1" "$work/dist"
 (cd "$work/dist" && sha256sum --check --quiet SHA256SUMS)
+machine=$(machine_of "$1/kuorum")
+architecture=$(architecture_of "$machine")
+[[ $(dpkg-deb --field "$work"/dist/*.deb Architecture) == "$architecture" ]] || die "the package is not marked as $architecture"
 
 mkdir "$work/archive"
-tar -xf "$work"/dist/*.tar.gz -C "$work/archive" --strip-components=1
+tar -xf "$work"/dist/*-"$machine"-linux.tar.gz -C "$work/archive" --strip-components=1
+check_executables archive "$work/archive" "$machine"
+check_notices archive "$work/archive/share/doc/kuorum"
+diff --recursive --brief --exclude='.*' "$checkout/docs" "$work/archive/share/doc/kuorum/docs" || die "the archive's manual is incomplete"
 need_links archive "$work/archive/bin"
 run_example archive "$work/archive/bin"
 for page in "$work"/archive/share/man/man1/*; do
@@ -74,12 +85,16 @@ bash -n "$work/archive/share/bash-completion/completions/kuorum"
 root=$work/root
 mkdir -p "$root"/{etc,var/lib/dpkg/updates}
 touch "$root"/etc/{passwd,group}
-printf 'Package: passwd\nStatus: install ok installed\nVersion: 1\nArchitecture: all\nMaintainer: -\nDescription: -\n' \
+printf 'Package: passwd\nStatus: install ok installed\nVersion: 1\nArchitecture: all\nMulti-Arch: foreign\nMaintainer: -\nDescription: -\n' \
     >"$root/var/lib/dpkg/status"
 mkdir "$root/var/lib/dpkg/info"
 touch "$root/var/lib/dpkg/info/passwd.list"
-in_root() { dpkg --root="$root" --log=/dev/null --force-script-chrootless "$@" >/dev/null; }
+# The dpkg of a container is often set to leave documentation out.
+in_root() { dpkg --root="$root" --log=/dev/null --force-script-chrootless --path-include='*' "$@" >/dev/null; }
+printf '%s\n' "$(dpkg --print-architecture)" "$architecture" >"$root/var/lib/dpkg/arch"
 in_root --install "$work"/dist/*.deb
+check_executables package "$root" "$machine"
+check_notices package "$root/usr/share/doc/kuorum"
 need_links package "$root/usr/bin"
 [[ $(stat -c %u "$root/var/lib/kuorum") == "$(grep ^kuorum: "$root/etc/passwd" | cut -d: -f3)" ]] ||
     die "/var/lib/kuorum does not belong to the user kuorum"
@@ -94,6 +109,7 @@ in_root --purge kuorum 2>/dev/null
 [[ -e $root/var/lib/kuorum/data && -e $root/etc/kuorum/server.properties ]] || die "a purge deleted data or settings"
 echo "package: installing it again and purging it keep the data and the settings"
 
+[[ $machine == "$host_machine" ]] || exit 0
 # shellcheck source=chaos-tests/packages/package-upgrade.sh
 source "$checkout/chaos-tests/packages/package-upgrade.sh"
 check_upgrade "${BEFORE:-$1}" "$work"/dist/*.deb

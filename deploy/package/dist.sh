@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Writes an archive, a Debian package, a list of dependencies and their checksums.
+# Writes an archive, a Debian package, a list of dependencies, a bill of materials and their
+# checksums, for the architecture of the programs.
 #
 #   deploy/package/dist.sh PROGRAMS OUTPUT
 set -euo pipefail
@@ -13,9 +14,11 @@ need dpkg-deb dpkg
 need cargo Rust
 need_programs "$from" "${all_programs[@]}"
 need_static "use those of 'make static'" "${all_programs[@]/#/$from/}"
+machine=$(machine_of "$from/kuorum")
+need_architecture "${ARCH:-$machine}" "${all_programs[@]/#/$from/}"
 version=$(version_of "$from")
-architecture=$(dpkg --print-architecture)
-name=kuorum-$version-$(uname -m)-linux
+architecture=$(architecture_of "$machine")
+name=kuorum-$version-$machine-linux
 package=kuorum_${version}_$architecture.deb
 SOURCE_DATE_EPOCH=$(source_date)
 export SOURCE_DATE_EPOCH
@@ -28,11 +31,11 @@ mkdir -p "$output"
 tree=$work/$name
 documents=$tree/share/doc/kuorum
 "$checkout/deploy/package/install.sh" "$from" "$tree" >/dev/null
-install -D -m 644 -t "$documents" "$checkout"/{LICENSE,README.md,CHANGELOG.md}
-install -D -m 644 -t "$documents/docs" "$checkout"/docs/*.{md,png,svg}
-install -D -m 644 -t "$documents/docs/adr" "$checkout"/docs/adr/*.md
+install -D -m 644 -t "$documents" "$checkout"/{LICENSE,README.md,CHANGELOG.md,SECURITY.md}
+tar -C "$checkout" -c --exclude='.*' --mode=u=rwX,go=rX docs | tar -xC "$documents" --touch --no-same-owner
 install -D -m 644 -t "$documents/systemd" "$checkout"/deploy/systemd/*.service
-list_dependencies >"$documents/dependencies.txt"
+write_notices kuorum "$from" "$documents"
+! wants_notices || cp "$documents/sbom.cdx.json" "$output/$name.cdx.json"
 cp "$documents/dependencies.txt" "$output/$name.dependencies.txt"
 tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$name" |
     gzip -n >"$output/$name.tar.gz"
@@ -55,5 +58,6 @@ sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$(du -s
 dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$output/$package" >/dev/null
 
 cd "$output"
-sha256sum "$name.tar.gz" "$name.dependencies.txt" "$package" >SHA256SUMS
-du -h "$PWD"/{"$name.tar.gz","$name.dependencies.txt","$package",SHA256SUMS}
+# The other architecture's files may be here too.
+sha256sum "kuorum-$version"-*-linux.* "kuorum_$version"_*.deb >SHA256SUMS
+du -h "$PWD"/{"$name".*,"$package",SHA256SUMS}

@@ -11,6 +11,7 @@ umask 022
 from=$1 prefix=$2
 need_programs "$from" "${all_programs[@]}"
 version=$(version_of "$from")
+emulator=$(emulator_of "$from/kuorum")
 day=$(date -u -d "@$(source_date)" +%F)
 
 completions=("$prefix"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d})
@@ -20,7 +21,7 @@ for directory in "$prefix"/{bin,share/man/man1} "${completions[@]}"; do
     fi
 done
 
-help_of() { "$from/$1" "${@:2}" --help; } # program subcommand…
+help_of() { "$emulator" "$from/$1" "${@:2}" --help; } # program subcommand…
 
 subcommands_of() { help_of "$@" | sed -n '/^Commands:$/,/^$/s/^  \([a-z][a-z-]*\).*/\1/p' | sed '/^help$/d'; }
 
@@ -57,7 +58,7 @@ for program in "${all_programs[@]}"; do
     write_page "$program"
 done
 for command in $(subcommands_of kuorum); do write_page kuorum "$command"; done
-"$from/kuorum" completion bash >"$prefix/share/bash-completion/completions/kuorum"
-"$from/kuorum" completion zsh >"$prefix/share/zsh/site-functions/_kuorum"
-"$from/kuorum" completion fish >"$prefix/share/fish/vendor_completions.d/kuorum.fish"
+"$emulator" "$from/kuorum" completion bash >"$prefix/share/bash-completion/completions/kuorum"
+"$emulator" "$from/kuorum" completion zsh >"$prefix/share/zsh/site-functions/_kuorum"
+"$emulator" "$from/kuorum" completion fish >"$prefix/share/fish/vendor_completions.d/kuorum.fish"
 echo "installed Kuorum $version in $prefix"
