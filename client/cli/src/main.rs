@@ -7,6 +7,8 @@
 mod admin;
 mod command_config;
 mod commands;
+#[cfg(test)]
+mod documented_commands;
 mod failure;
 mod format;
 mod kafka_admin;
@@ -474,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_documentation_parse() {
+    fn typical_command_lines_parse() {
         let rows = [
             "dev --port 0 --data d --set num.partitions=3",
             "topics create payments --partitions 3",
