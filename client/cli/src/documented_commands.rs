@@ -56,6 +56,7 @@ fn fill_placeholder(word: &str) -> &str {
         "ID" | "NODE_ID" | "N" => "1",
         "-N" => "-1",
         "HOST:PORT" => "localhost:1",
+        "kuorum=$hosts" => "kuorum=localhost",
         "COMMAND" | "$@" => "status",
         _ if word.contains('=') => word,
         unbracketed => unbracketed,
