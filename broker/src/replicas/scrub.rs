@@ -30,6 +30,8 @@ use crate::replicas::replica_manager::ReplicaManager;
 const FILE: &str = "scrub-progress";
 /// The bytes of one read. A write may have to wait for it.
 const STEP_BYTES: u64 = 256 * 1024;
+/// A read counts as at least this much, so that many small logs do not use up a disk's operations.
+const MIN_READ_BYTES: u64 = 32 * 1024;
 /// How long a broker runs before the scrub starts, and how often the position is saved.
 const MINUTE: Duration = Duration::from_secs(60);
 /// The longest pause, after which changed settings apply.
@@ -77,7 +79,11 @@ impl Progress {
 
 /// Returns how long to rest after a read of `bytes`. `None` means for ever.
 fn rest(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
-    let micros = bytes
+    let counted = match bytes {
+        0 => 0,
+        _ => bytes.max(MIN_READ_BYTES),
+    };
+    let micros = counted
         .saturating_mul(1_000_000)
         .checked_div(bytes_per_second);
     micros.map(Duration::from_micros)
@@ -299,7 +305,9 @@ mod tests {
 
     #[test]
     fn the_rest_follows_the_rate() {
-        assert_eq!(rest(1_000, 10_000), Some(Duration::from_millis(100)));
+        assert_eq!(rest(100_000, 1_000_000), Some(Duration::from_millis(100)));
+        assert_eq!(rest(100, 1_024_000), Some(Duration::from_millis(32)));
+        assert_eq!(rest(0, 1_000), Some(Duration::ZERO));
         assert_eq!(rest(0, 0), None);
     }
 
