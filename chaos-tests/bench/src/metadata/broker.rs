@@ -197,13 +197,13 @@ impl Broker {
 async fn send_heartbeats(
     controllers: Controllers,
     session: SessionRequest,
-    image: watch::Receiver<MetadataImage>,
+    mut image: watch::Receiver<MetadataImage>,
 ) {
     loop {
         let request = HeartbeatRequest {
             broker_id: session.broker_id,
             broker_epoch: session.broker_epoch,
-            metadata_offset: image.borrow().offset(),
+            metadata_offset: image.borrow_and_update().offset(),
             want_fence: false,
             want_shut_down: false,
             offline_directories: Vec::new(),
@@ -212,7 +212,11 @@ async fn send_heartbeats(
             interval_ms: Some(HEARTBEAT_INTERVAL.as_millis() as u32),
         };
         let sent = controllers.call::<HeartbeatReply>(rpc::PATH_HEARTBEAT, &request);
-        let _ = tokio::join!(timeout(HEARTBEAT_INTERVAL, sent), sleep(HEARTBEAT_INTERVAL));
+        // A deletion waits until heartbeats confirm it, so a change is reported at once.
+        let changed = timeout(HEARTBEAT_INTERVAL, image.changed());
+        if let (_, Ok(Err(_))) = tokio::join!(timeout(HEARTBEAT_INTERVAL, sent), changed) {
+            return;
+        }
     }
 }
 
