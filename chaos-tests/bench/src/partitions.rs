@@ -50,7 +50,9 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
 fn new_cluster(place: &ClusterOptions) -> Result<LocalCluster> {
     let cluster = place.cluster(".cluster-partitions", 30_092)?.for_test();
     cluster.clean()?;
-    cluster.up(&place.set)?;
+    // The first scrub would begin while the idle partitions are measured.
+    let set = format!("log.scrub.io.max.bytes.per.second=0 {}", place.set);
+    cluster.up(set.trim())?;
     Ok(cluster)
 }
 
