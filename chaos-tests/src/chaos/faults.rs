@@ -523,7 +523,7 @@ fn forget_unsynced(_: &Path, _: u64) -> Result<PowerCut> {
 mod tests {
     use super::*;
 
-    /// Faults over a cluster in which only `writers` have used their chaos directory.
+    /// Returns the fault injector of a cluster in which only `writers` run the chaos build.
     fn faults_with(directory: &Path, writers: &[Process]) -> Faults {
         let cluster = LocalCluster::at(directory, 1, directory);
         for process in every_process() {
@@ -536,7 +536,7 @@ mod tests {
         Faults::new(cluster, None, History::default())
     }
 
-    /// A power cut on shipped programs used to succeed, and to undo nothing.
+    /// Otherwise a power cut on shipped programs would succeed without undoing any write.
     #[test]
     fn simulated_faults_are_refused_unless_every_node_has_the_test_features() {
         let broker = Process::Broker(1);
