@@ -17,8 +17,8 @@ use super::change::{ChangeError, Facts, Members, Step, address_to_check};
 use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
 
 /// Timeout for fetching another controller's identity during a change of the quorum's voters. It is
-/// short, because the whole change must finish before a broker that forwarded the request stops
-/// waiting for the response.
+/// short, because two attempts and the change itself must finish before a broker that forwarded the
+/// request stops waiting for the response.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a membership change waits for the previous change to finish its last step.
 const TURN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -53,16 +53,14 @@ impl Quorum {
         };
         let term = self.leading().ok_or_else(not_leader)?;
         let members = self.members().await.ok_or_else(not_leader)?;
-        let address = address_to_check(change, &members)?;
-        let (responding, found) = tokio::join!(self.responding(&members), self.find(address));
-        let facts = Facts {
-            leader: self.identity(),
-            image: &self.image(),
-            members: &members,
-            responding,
-            found,
+        let steps = match self.probe_and_plan(change, &members).await {
+            // These refusals depend on the probes, and a running controller misses one probe if
+            // either side pauses or a connection breaks.
+            Err(ChangeError::VoterNeeded(_) | ChangeError::Unsuitable(_)) => {
+                self.probe_and_plan(change, &members).await?
+            }
+            planned => planned?,
         };
-        let steps = facts.plan(change)?;
         // Give up if this controller is no longer leader in the same term, because another leader
         // may have changed the quorum's members in the meantime.
         if self.leading() != Some(term) {
@@ -146,6 +144,25 @@ impl Quorum {
             Members::new(offset, effective.membership(), applied_end)
         });
         read.await.ok()
+    }
+
+    /// Probes the members and the change's address once, and plans the change from the answers.
+    async fn probe_and_plan(
+        &self,
+        change: &VoterChange,
+        members: &Members,
+    ) -> Result<Vec<Step>, ChangeError> {
+        let address = address_to_check(change, members)?;
+        let (responding, found) = tokio::join!(self.responding(members), self.find(address));
+        let image = self.image();
+        let facts = Facts {
+            leader: self.identity(),
+            image: &image,
+            members,
+            responding,
+            found,
+        };
+        facts.plan(change)
     }
 
     async fn responding(&self, members: &Members) -> BTreeMap<ControllerId, ControllerInfo> {

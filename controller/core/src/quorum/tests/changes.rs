@@ -89,6 +89,28 @@ async fn a_voter_that_the_majority_needs_is_not_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_is_refused_only_if_a_controller_misses_two_probes() {
+    let (mut members, active) = three(1).await;
+    members.start_empty(4).await;
+    let (removed, needed) = (without(active)[0], without(active)[1]);
+    let leader = members.quorum(active);
+    for (change, silent, lost, refusal) in [
+        (remove(removed), needed, 1, None),
+        (remove(removed), needed, 2, Some("do not answer")),
+        (add(4), 4, 1, None),
+        (add(4), 4, 2, Some("no controller answers")),
+    ] {
+        members.network.lose_probes(active, silent, lost);
+        let outcome = leader.change_voters(&change, true).await;
+        let is_expected = match refusal {
+            Some(words) => matches!(&outcome, Err(error) if error.to_string().contains(words)),
+            None => outcome.is_ok(),
+        };
+        assert!(is_expected, "{change:?} with {lost} lost: {outcome:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_changes_at_once_one_is_refused() {
     let (mut members, active) = three(1).await;
     members.start_empty(4).await;

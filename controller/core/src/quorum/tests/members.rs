@@ -55,6 +55,8 @@ struct Inner {
     old: BTreeSet<ControllerId>,
     /// Members that answer only the question who they are.
     stalled: BTreeSet<ControllerId>,
+    /// How many more identity requests are lost, by sender and recipient.
+    lost_probes: BTreeMap<(ControllerId, ControllerId), u32>,
     /// Cuts off the next leader that sends a membership with these voters, before it is delivered.
     interrupts_membership: Option<Vec<BTreeSet<ControllerId>>>,
 }
@@ -87,6 +89,11 @@ impl Network {
 
     pub(super) fn stall(&self, id: ControllerId) {
         self.inner.lock().stalled.insert(id);
+    }
+
+    /// Loses the next `count` identity requests on this link.
+    pub(super) fn lose_probes(&self, from: ControllerId, to: ControllerId, count: u32) {
+        self.inner.lock().lost_probes.insert((from, to), count);
     }
 
     /// Returns the partitioned members.
@@ -138,7 +145,15 @@ impl Transport for Wire {
                 if inner.interrupts_membership.take_if(is_sent).is_some() {
                     inner.cut_off.insert(from);
                 }
-                let passes = !inner.cut_off.contains(&from)
+                let is_lost = match inner.lost_probes.get_mut(&(from, to)) {
+                    Some(left) if path == PATH_IDENTITY && *left > 0 => {
+                        *left -= 1;
+                        true
+                    }
+                    _ => false,
+                };
+                let passes = !is_lost
+                    && !inner.cut_off.contains(&from)
                     && !inner.cut_off.contains(&to)
                     && !inner.dropped.contains(&(from, to))
                     && (path == PATH_IDENTITY || !inner.stalled.contains(&to));
