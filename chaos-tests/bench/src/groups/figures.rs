@@ -327,7 +327,9 @@ impl Bench {
             &format!("at most 2 for each of the {moved} times that a group's coordinator moved"),
             is_held,
         );
-        crowd.leave().await
+        crowd.leave().await?;
+        // Otherwise coordinators would move back during the next measurement.
+        self.whole().await
     }
 
     /// Who began to coordinate, by partition of the internal topic, as the brokers' logs have it.
