@@ -6,6 +6,7 @@
 # SECURE=1 makes a new cluster with TLS, passwords and ACLs on every port. It needs curl.
 # ARCHIVE=1 gives the cluster an archive in a directory beside its own, which `clean` leaves.
 # ANNOTATE=1 adds what kill, stop, start, pause and resume did to the cluster's event history.
+# KEEP_SESSION=1 leaves the nodes in the caller's session, so they also end with its terminal.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -205,7 +206,7 @@ start_one() { # role id
         # What this script or its caller has open is not the program's: a lock of theirs would be held until the cluster goes down.
         for fd in /proc/self/fd/*; do fd=${fd##*/}; [ "$fd" -le 2 ] || eval "exec $fd>&-"; done
         # shellcheck disable=SC2046 # nothing, or words
-        exec setsid $(enter "$n") "$BIN_DIR/kuorum-$role" run --config "$dir/$role.properties"
+        exec $([ -n "${KEEP_SESSION:-}" ] || echo setsid) $(enter "$n") "$BIN_DIR/kuorum-$role" run --config "$dir/$role.properties"
     ) >>"$dir/log" 2>&1 </dev/null &
     local pid=$!
     disown "$pid" # nobody waits for it, nor tells of its end

@@ -15,7 +15,7 @@ import disk
 import load
 import machine
 import security
-from program import HERE, ROOT, Failure, await_line, output, say
+from program import HERE, ROOT, Failure, await_line, detached, output, say
 
 # A shell owns the cluster and removes it when its input closes, so even if we are killed.
 OWNER = """trap : PIPE
@@ -49,7 +49,7 @@ class Cluster:
                 self.credentials.adapt_to_kafka()
         self.owner = subprocess.Popen(
             ["bash", "-c", OWNER, *self.command], env=os.environ | self.environment,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, **detached())
         try:
             if not self.owner.stdout.readline():
                 raise Failure(f"{self.name} did not start")
@@ -175,7 +175,7 @@ class Kafka(Cluster):
         self.script("empty", broker)
 
     def start_broker(self, broker: int) -> None:
-        output(self.command[0], "start", self.directory, broker)
+        output(self.command[0], "start", self.directory, broker, env=os.environ | self.environment)
         self.find_processes()
 
 
@@ -234,6 +234,8 @@ class KeptKafka(PausedKafka):
     """Outlives the run. The next run with the same directory uses the same processes."""
 
     def __enter__(self):
+        # Paused processes in our session would get SIGHUP when this run ends.
+        self.environment["KEEP_SESSION"] = ""
         if len(self.script("pids").split()) < 6:
             self.script("clean")
             socket.create_server(("127.0.0.1", self.port)).close()

@@ -27,14 +27,17 @@ from report import number, print_table, spread, values
 from waiting import wait_for
 
 # The most that the median of a figure's rounds may be. FIGURES has the names.
+BESIDE_IDLE = {"p50_ratio": 1.5}
+# A copy that does not yield also delays the idle cluster, which shares its disk.
+PACED_COPY = BESIDE_IDLE | {"quiet_ratio": 10}
 LIMITS: dict[str, dict[str, float]] = {
-    "quiet": {"p50_ratio": 1.5},
-    "backfill": {"p50_ratio": 2.5},
-    "read": {"p50_ratio": 3.5},
-    "move": {"p50_ratio": 2.5},
-    "fill": {"p50_ratio": 2, "quiet_ratio": 10},
-    "upload": {"p50_ratio": 2.5},
-    "refill": {"p50_ratio": 2.5},
+    "quiet": BESIDE_IDLE,
+    "backfill": BESIDE_IDLE,
+    "read": BESIDE_IDLE,
+    "move": PACED_COPY,
+    "fill": PACED_COPY,
+    "upload": BESIDE_IDLE,
+    "refill": BESIDE_IDLE,
 }
 # Paced work keeps a quarter of its speed, and the programs of --before may not pace it.
 SPEED_MIN_RATIO = 0.2
@@ -283,13 +286,22 @@ def run_rows(name: str, rows: list[str], kafka: PausedKafka | None, options: arg
         yield {"cluster": name, "row": row, "error": str(problem)}
 
 
+def supported(name: str, rows: list[str], options: argparse.Namespace) -> list[str]:
+    """Releases up to 0.4.0 do not refill restored replicas."""
+    if name == "before" and "--rehearsal" not in program.output(
+            options.before / "kuorum", "topics", "restore", "--help"):
+        return [row for row in rows if row != "refill"]
+    return rows
+
+
 def schedule(options: argparse.Namespace) -> Iterator[tuple[str, list[str]]]:
     """Yields each contender with the rows that it runs on one cluster."""
     plain = [row for row in options.rows if not needs_archive(row)]
     archived = [row for row in options.rows if needs_archive(row)]
     names = ["kuorum", "before"] if options.before else ["kuorum"]
     for _ in range(options.rounds):
-        yield from ((name, rows) for rows in (plain, archived) for name in names)
+        yield from ((name, supported(name, rows, options))
+                    for rows in (plain, archived) for name in names)
         if options.kafka:
             yield "kafka", [row for row in plain if row != "fill"]
         names.reverse()
@@ -350,6 +362,7 @@ def parse() -> argparse.Namespace:
 
 def main(options: argparse.Namespace, scratch: Path) -> list[str]:
     load.build()
+    program.share_session()
     results: list[Row] = []
 
     def note(result: Row) -> None:

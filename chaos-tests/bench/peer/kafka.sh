@@ -7,6 +7,7 @@
 # all links, SCRAM and ACLs. Brokers then replicate on PORT+10 to PORT+12. If it has a file
 # plain.users, with user_NAME="PASSWORD" for each user, those may log in with PLAIN too.
 # SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
+# KEEP_SESSION=1 leaves the nodes in the caller's session.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
 
@@ -123,7 +124,9 @@ start() {
     if is_broker "$1"; then heap=1g; fi
     # The flags of Kafka's own start scripts, but for the controllers' smaller heap. Compiler threads
     # must not end, because their CPU time is read from /proc.
-    setsid "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+    local detach=(setsid)
+    [ -z "${KEEP_SESSION:-}" ] || detach=()
+    "${detach[@]}" "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
         -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent \
         -XX:MaxInlineLevel=15 -XX:-UseDynamicNumberOfCompilerThreads -Djava.awt.headless=true \
         kafka.Kafka "$home/server.properties" >>"$home/log" 2>&1 </dev/null &

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from waiting import wait_for
 
@@ -85,10 +86,22 @@ def await_line(log, text):
     return wait_for(f"{text!r} in {log}", find, timeout=60, interval=0.1, failure=Failure)
 
 
+def share_session() -> None:
+    """Keeps the servers and loads that start from now on in this process's session. Linux's
+    autogroup scheduling divides the cores among sessions, and would wake an idle server sooner
+    than a busy one, whatever their threads do."""
+    os.environ["KEEP_SESSION"] = "1"
+
+
+def detached() -> dict[str, Any]:
+    """Returns the arguments of `Popen` that keep Ctrl-C at the terminal from a process."""
+    return {"process_group": 0} if os.environ.get("KEEP_SESSION") else {"start_new_session": True}
+
+
 @contextlib.contextmanager
 def child(command, **how):
     """A process that ends with the block. Ctrl-C at the terminal does not reach it."""
-    with subprocess.Popen(list(map(str, command)), start_new_session=True, **how) as process:
+    with subprocess.Popen(list(map(str, command)), **detached(), **how) as process:
         try:
             yield process
         finally:
