@@ -95,6 +95,9 @@ printf '%s\n' "$(dpkg --print-architecture)" "$architecture" >"$root/var/lib/dpk
 in_root --install "$work"/dist/*.deb
 check_executables package "$root" "$machine"
 check_notices package "$root/usr/share/doc/kuorum"
+for file in deploy/monitoring/{alerts.yml,grafana.json}; do
+    cmp "$checkout/$file" "$root/usr/share/doc/kuorum/$file" || die "the package lacks $file"
+done
 need_links package "$root/usr/bin"
 [[ $(stat -c %u "$root/var/lib/kuorum") == "$(grep ^kuorum: "$root/etc/passwd" | cut -d: -f3)" ]] ||
     die "/var/lib/kuorum does not belong to the user kuorum"

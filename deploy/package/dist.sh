@@ -34,6 +34,8 @@ documents=$tree/share/doc/kuorum
 install -D -m 644 -t "$documents" "$checkout"/{LICENSE,README.md,CHANGELOG.md,SECURITY.md}
 tar -C "$checkout" -c --exclude='.*' --mode=u=rwX,go=rX docs | tar -xC "$documents" --touch --no-same-owner
 install -D -m 644 -t "$documents/systemd" "$checkout"/deploy/systemd/*.service
+# The manual links to this path.
+install -D -m 644 -t "$documents/deploy/monitoring" "$checkout"/deploy/monitoring/{alerts.yml,grafana.json}
 write_notices kuorum "$from" "$documents"
 ! wants_notices || cp "$documents/sbom.cdx.json" "$output/$name.cdx.json"
 cp "$documents/dependencies.txt" "$output/$name.dependencies.txt"
