@@ -169,7 +169,7 @@ impl DiskPacer {
 /// What a leader tells a follower that is outside the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUp {
-    /// An estimate of the leader's bytes from the fetch offset on.
+    /// The leader's bytes from the fetch offset on. Without records, it is only a rough estimate.
     pub remaining_bytes: u64,
     /// The share of the leader's disk, or `None` if the follower must not be paced at all.
     pub share: Option<Share>,
@@ -179,37 +179,42 @@ pub struct CatchUp {
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     remaining: u64,
-    /// When the current and the previous window began, and the bytes that remained then.
-    window: (Monotonic, u64),
-    previous: (Monotonic, u64),
-    /// The bytes transferred in the current window.
+    /// When the window began, and the bytes that remained then. The first transfer begins one.
+    window: Option<(Monotonic, u64)>,
+    /// The bytes transferred in the window.
     transferred: u64,
     is_behind: bool,
 }
 
 impl Progress {
+    /// The first transfer replaces the estimate `remaining`.
     #[must_use]
-    pub fn new(remaining: u64, now: Monotonic) -> Self {
+    pub fn new(remaining: u64) -> Self {
         Self {
             remaining,
-            window: (now, remaining),
-            previous: (now, remaining),
+            window: None,
             transferred: 0,
             is_behind: false,
         }
     }
 
-    /// Records that `bytes` of the `remaining` ones were transferred.
-    pub fn advance(&mut self, bytes: u64, remaining: u64, now: Monotonic) {
+    /// Records that `bytes` of the `remaining` ones were transferred. Returns by how much the
+    /// remainder has shrunk since the previous transfer.
+    pub fn advance(&mut self, bytes: u64, remaining: u64, now: Monotonic) -> i64 {
+        // A partition that awaits its turn may yet be gaining, and `remaining` is then an estimate.
+        if bytes == 0 {
+            return 0;
+        }
+        let previous = self.window.map_or(remaining, |_| self.remaining);
+        let (began, before) = *self.window.get_or_insert((now, remaining));
         self.remaining = remaining.saturating_sub(bytes);
         self.transferred += bytes;
-        let (began, before) = self.window;
-        // Partitions take turns, so one that got nothing this time may yet be gaining.
-        if bytes > 0 && now.since(began) >= TREND_WINDOW {
+        if now.since(began) >= TREND_WINDOW {
             self.is_behind |= before.saturating_sub(self.remaining) < self.transferred / 2;
-            self.previous = std::mem::replace(&mut self.window, (now, self.remaining));
+            self.window = Some((now, self.remaining));
             self.transferred = 0;
         }
+        previous.cast_signed() - self.remaining.cast_signed()
     }
 
     /// Whether new records have taken up over half of the transfer, which is then no longer paced.
@@ -223,16 +228,41 @@ impl Progress {
     pub fn remaining_bytes(&self) -> u64 {
         self.remaining
     }
+}
+
+/// How fast all copies of a broker together gain on their leaders. Finished copies count too,
+/// because the others take over their bandwidth.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GainRate {
+    /// When the previous and the current window began, and the bytes gained since then.
+    windows: Option<[(Monotonic, i64); 2]>,
+}
+
+impl GainRate {
+    /// Records a result of [`Progress::advance`].
+    pub fn record(&mut self, gained: i64, now: Monotonic) {
+        let windows = self.windows.get_or_insert([(now, 0); 2]);
+        // A tight throttle may allow less than one batch in a window, which must then last longer.
+        if gained == 0 {
+            return;
+        }
+        let [previous, current] =
+            windows.map(|(began, total)| (began, total.saturating_add(gained)));
+        *windows = match now.since(current.0) {
+            age if age >= STALLED_AFTER => [(now, 0); 2],
+            age if age >= TREND_WINDOW => [current, (now, 0)],
+            _ => [previous, current],
+        };
+    }
 
     /// Returns by how many bytes a second the remainder has lately shrunk, once that is known.
     #[must_use]
-    pub fn gain(&self, now: Monotonic) -> Option<i64> {
-        if now.since(self.window.0) >= STALLED_AFTER {
+    pub fn per_second(&self, now: Monotonic) -> Option<i64> {
+        let [(began, gained), current] = self.windows?;
+        if now.since(current.0) >= STALLED_AFTER {
             return Some(0);
         }
-        let (began, before) = self.previous;
-        let gained = before as f64 - self.remaining as f64;
         let elapsed = now.since(began);
-        (elapsed >= MIN_RATE_WINDOW).then(|| (gained / elapsed.as_secs_f64()) as i64)
+        (elapsed >= MIN_RATE_WINDOW).then(|| (gained as f64 / elapsed.as_secs_f64()) as i64)
     }
 }

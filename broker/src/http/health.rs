@@ -15,7 +15,6 @@ use kuorum_metadata::rpc::internal::{
     StrayLog,
 };
 use kuorum_metadata::rpc::security::{FailedConnection, SecurityReport};
-use kuorum_replication::pacing::Progress;
 use tokio::time::timeout;
 
 use super::common::{HttpServices, WeakServices, shutting_down};
@@ -68,15 +67,12 @@ async fn health(services: WeakServices) -> Response {
 }
 
 fn copy_report(services: &BrokerServices) -> Option<CopyReport> {
-    let (replicas, now) = (services.replicas.all(), services.clock.now().monotonic);
-    let copies = replicas
-        .iter()
-        .filter_map(|hosted| hosted.pacing.copy_progress());
-    let copies: Vec<_> = copies.collect();
-    let gains = copies.iter().filter_map(|copy| copy.gain(now));
-    (!copies.is_empty()).then(|| CopyReport {
-        remaining_bytes: copies.iter().map(Progress::remaining_bytes).sum(),
-        gain_per_second: gains.reduce(i64::saturating_add),
+    let replicas = services.replicas.all();
+    let remainders = replicas.iter().map(|hosted| hosted.pacing.bytes_to_copy());
+    let remaining_bytes: u64 = remainders.sum();
+    (remaining_bytes > 0).then(|| CopyReport {
+        remaining_bytes,
+        gain_per_second: services.replicas.copy_gain(),
     })
 }
 

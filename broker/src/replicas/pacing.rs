@@ -7,7 +7,7 @@ use std::time::Duration;
 use kuorum_partition::{Effects, Partition};
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset};
 use kuorum_replication::fetch_class::ResponseSize;
-use kuorum_replication::pacing::{CatchUp, DiskPacer, Progress, Share};
+use kuorum_replication::pacing::{CatchUp, DiskPacer, GainRate, Progress, Share};
 use kuorum_storage::AnyDir;
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 #[derive(Debug)]
 pub(crate) struct Pacing {
     disk: Arc<Mutex<DiskPacer>>,
+    /// Shared by all replicas of the broker.
+    gain: Arc<Mutex<GainRate>>,
     state: Mutex<State>,
 }
 
@@ -35,9 +37,9 @@ struct State {
 }
 
 impl Pacing {
-    pub(super) fn new(disk: Arc<Mutex<DiskPacer>>) -> Self {
+    pub(super) fn new(disk: Arc<Mutex<DiskPacer>>, gain: Arc<Mutex<GainRate>>) -> Self {
         let state = Mutex::default();
-        Self { disk, state }
+        Self { disk, gain, state }
     }
 
     /// Follows each change of the partition. A leader's write lasts until it is committed, and an
@@ -99,8 +101,13 @@ impl Pacing {
         // A follower that has all committed records joins the ISR with its next fetch.
         let unfinished = catch_up.filter(|_| size.backlog_bytes > 0);
         state.leaders_share = unfinished.and_then(|catch_up| catch_up.share);
-        state.copy =
-            catch_up.map(|catch_up| advance(state.copy, size.bytes, catch_up.remaining_bytes, now));
+        state.copy = catch_up.map(|catch_up| {
+            let remaining = catch_up.remaining_bytes;
+            let mut copy = state.copy.unwrap_or(Progress::new(remaining));
+            let gained = copy.advance(size.bytes, remaining, now);
+            self.gain.lock().record(gained, now);
+            copy
+        });
     }
 
     /// Returns how long this follower must delay its next fetch, for its own disk or the leader's.
@@ -111,25 +118,21 @@ impl Pacing {
         share?.min(self.share(now)).pause(now.wall)
     }
 
-    pub(crate) fn copy_progress(&self) -> Option<Progress> {
+    pub(crate) fn bytes_to_copy(&self) -> u64 {
         let copy = self.state.lock().copy;
-        copy.filter(|copy| copy.remaining_bytes() > 0)
+        copy.map_or(0, |copy| copy.remaining_bytes())
     }
 
     /// Records that `bytes` of the `remaining` ones were read for the archive.
     pub(super) fn uploaded(&self, bytes: u64, remaining: u64, now: Monotonic) -> Progress {
-        let upload = &mut self.state.lock().upload;
-        *upload.insert(advance(*upload, bytes, remaining, now))
+        let mut state = self.state.lock();
+        let upload = state.upload.get_or_insert(Progress::new(remaining));
+        upload.advance(bytes, remaining, now);
+        *upload
     }
 
     /// Records that no chunk is left to upload.
     pub(super) fn finish_uploads(&self) {
         self.state.lock().upload = None;
     }
-}
-
-fn advance(progress: Option<Progress>, bytes: u64, remaining: u64, now: Monotonic) -> Progress {
-    let mut progress = progress.unwrap_or_else(|| Progress::new(remaining, now));
-    progress.advance(bytes, remaining, now);
-    progress
 }

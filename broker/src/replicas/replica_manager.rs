@@ -126,6 +126,7 @@ impl ReplicaManager {
             has_several_dirs: log_dirs.directories().len() > 1,
             committers: HashMap::new(),
             pacers: HashMap::new(),
+            copy_gain: Arc::default(),
             disk_threads: Mutex::default(),
         };
         for (id, dir) in log_dirs.roots() {
@@ -231,6 +232,12 @@ impl ReplicaManager {
         let (pacers, now) = (self.hosts.pacers.values(), self.hosts.now());
         let shares = pacers.map(|pacer| pacer.lock().share(now));
         shares.min().unwrap_or_default()
+    }
+
+    /// Returns how many bytes a second the replicas that catch up have lately gained on their leaders.
+    pub(crate) fn copy_gain(&self) -> Option<i64> {
+        let now = self.hosts.now().monotonic;
+        self.hosts.copy_gain.lock().per_second(now)
     }
 
     /// How many replicas this broker holds.

@@ -361,7 +361,12 @@ impl<D: Dir, T> Partition<D, T> {
         {
             self.log.protect(range);
         }
+        let catch_up = planned.outcome.catch_up.map(|catch_up| CatchUp {
+            remaining_bytes: self.log.bytes_from(&found),
+            ..catch_up
+        });
         Ok(Some(ReadOutcome {
+            catch_up,
             records: found.batches,
             range: found.range,
             aborted: found.aborted,

@@ -820,6 +820,26 @@ fn a_diverging_fetch_returns_the_epoch_end_and_is_not_progress() {
 }
 
 #[test]
+fn a_copy_is_told_its_remaining_bytes_whatever_the_sizes_of_the_records() {
+    let mut leader = Replica::new(1, terms(1));
+    leader.lead(0, 0, &[1, 2]);
+    let mut starts = Vec::new();
+    for size in [300_000, 10, 10, 200_000, 10, 10, 10] {
+        starts.push(leader.it.log().size_bytes());
+        let value = vec![b'x'; size];
+        let batch = builder(0, None).push(now(0).wall, None, Some(&value), &[]);
+        let mut batch = batch.build().to_vec();
+        let appended = leader.step(|partition, now, fx| partition.append(&mut batch, now, fx));
+        appended.unwrap();
+    }
+    let total = leader.it.log().size_bytes();
+    for (offset, start) in (0..).zip(starts) {
+        let catch_up = leader.fetch_as(3, offset).unwrap().catch_up.unwrap();
+        assert_eq!(catch_up.remaining_bytes, total - start, "from {offset}");
+    }
+}
+
+#[test]
 fn a_follower_far_behind_starts_where_the_leader_does() {
     let mut leader = Replica::new(1, terms(1));
     let mut follower = Replica::new(2, terms(1));

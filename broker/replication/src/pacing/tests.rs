@@ -44,28 +44,47 @@ fn a_pause_lasts_until_the_next_period() {
 fn a_transfer_is_behind_once_new_records_take_up_half_of_it() {
     // Each step has its second, its bytes, and the bytes that remained before it.
     type Steps = &'static [(u64, u64, u64)];
-    let rows: [(&str, Steps, bool, Option<i64>); 7] = [
-        ("just begun", &[(1, 100, 5_000)], false, None),
-        ("gaining", &[(10, 100, 1_050)], false, Some(5)),
-        ("barely gaining", &[(10, 100, 1_060)], true, Some(4)),
-        ("losing", &[(10, 100, 1_200)], true, Some(-10)),
-        ("stalled", &[(10, 900, 1_000), (70, 0, 100)], false, Some(0)),
-        ("awaiting its turn", &[(10, 0, 1_010)], false, Some(-1)),
-        (
-            "recovered",
-            &[(10, 100, 1_100), (20, 900, 1_000)],
-            true,
-            Some(90),
-        ),
+    // The last column is the gain of the last step.
+    let rows: [(&str, Steps, bool, i64); 6] = [
+        ("just begun", &[(1, 100, 5_000)], false, -3_900),
+        ("gaining", &[(10, 100, 1_050)], false, 50),
+        ("barely gaining", &[(10, 100, 1_060)], true, 40),
+        ("losing", &[(10, 100, 1_200)], true, -100),
+        ("awaiting its turn", &[(10, 0, 9_000)], false, 0),
+        ("recovered", &[(10, 9, 1_009), (20, 900, 1_000)], true, 900),
     ];
     for (name, steps, is_behind, gain) in rows {
-        let (mut progress, mut now) = (Progress::new(1_000, at(0)), at(0));
+        let mut progress = Progress::new(7);
+        let mut gained = progress.advance(2, 1_002, at(0));
+        assert_eq!(gained, 2, "correcting the estimate is no loss");
         for (second, bytes, remaining) in steps {
-            now = at(second * 1_000);
-            progress.advance(*bytes, *remaining, now);
+            gained = progress.advance(*bytes, *remaining, at(second * 1_000));
         }
-        let found = (progress.is_behind(), progress.gain(now));
-        assert_eq!(found, (is_behind, gain), "{name}");
+        assert_eq!((progress.is_behind(), gained), (is_behind, gain), "{name}");
+    }
+}
+
+#[test]
+fn the_gain_rate_covers_the_last_two_windows() {
+    // Each step has its second and its gain. The rate is read at the last one.
+    type Steps = &'static [(u64, i64)];
+    let rows: [(&str, Steps, Option<i64>); 7] = [
+        ("just begun", &[(1, 100)], None),
+        ("gaining", &[(2, 300), (4, 100)], Some(100)),
+        ("losing", &[(10, -100)], Some(-10)),
+        ("faster lately", &[(10, 10), (20, 900)], Some(90)),
+        ("throttled", &[(30, 900), (45, 0)], Some(20)),
+        ("stalled", &[(10, 900), (70, 0)], Some(0)),
+        ("a later copy", &[(10, 9), (500, 9), (505, 400)], Some(80)),
+    ];
+    for (name, steps, expected) in rows {
+        let (mut rate, mut now) = (GainRate::default(), at(0));
+        rate.record(0, now);
+        for (second, gained) in steps {
+            now = at(second * 1_000);
+            rate.record(*gained, now);
+        }
+        assert_eq!(rate.per_second(now), expected, "{name}");
     }
 }
 
@@ -105,7 +124,7 @@ impl World {
     fn run(&self) -> Vec<Second> {
         let mut disks = [DiskPacer::default(), DiskPacer::default()];
         let (mut remaining, mut fetch_left, mut leaders_share) = (1 << 40, 0, Share::FULL);
-        let mut progress = Progress::new(remaining, at(0));
+        let mut progress = Progress::new(remaining);
         let mut seconds = vec![Second::default(); SECONDS];
         let ticks = (0..SECONDS as u64 * 1_000).step_by(TICK_MS as usize);
         for (ms, noise) in ticks.zip(self.noise.iter().cycle()) {

@@ -21,24 +21,31 @@ pub(crate) async fn read(
     from: Offset,
     until: Offset,
 ) -> Result<Bytes, String> {
-    read_up_to(hosted, from, until, READ_BYTES).await
+    let (batches, _) = read_up_to(hosted, from, until, READ_BYTES).await?;
+    Ok(batches)
 }
 
-/// Like [`read`], but only a first batch exceeds `max_bytes`.
+/// Like [`read`], but only a first batch exceeds `max_bytes`. Also returns the log's bytes from
+/// `from` on.
 pub(super) async fn read_up_to(
     hosted: &Arc<Hosted>,
     from: Offset,
     until: Offset,
     max_bytes: u64,
-) -> Result<Bytes, String> {
+) -> Result<(Bytes, u64), String> {
     let max_bytes = max_bytes.min(READ_BYTES) as usize;
     let read = on_disk(hosted, move |hosted| {
         let plan = hosted.with(|it, _| it.log().plan_read(from, until, max_bytes, true))?;
         let Some(plan) = plan else {
-            return Ok(Some(Bytes::new()));
+            return Ok(Some((Bytes::new(), 0)));
         };
         let read = plan.read();
-        let Some(found) = hosted.with(|it, _| it.log().finish_read(&plan, read))? else {
+        let finished = hosted.with(|partition, _| {
+            let log = partition.log();
+            let found = log.finish_read(&plan, read)?;
+            Ok::<_, ReadError>(found.map(|found| (log.bytes_from(&found), found)))
+        });
+        let Some((remaining, found)) = finished? else {
             return Ok(None);
         };
         // The log does not check batches that it has just written.
@@ -46,15 +53,16 @@ pub(super) async fn read_up_to(
             hosted.with(|it, _| it.log().suspect(offset));
             return Err(ReadError::Corrupt { offset });
         }
-        Ok(Some(found.batches))
+        Ok(Some((found.batches, remaining)))
     });
-    let bytes = read.await?;
+    let (bytes, remaining) = read.await?;
     match batches(&bytes).next() {
         // Replicas merge the gaps of compaction differently, so one may span the archived end.
         Some(Ok(first)) if first.base_offset() < from && first.record_count() == 0 => {
-            Ok(filler(from, first.next_offset(), first.leader_epoch()).into())
+            let rest = filler(from, first.next_offset(), first.leader_epoch());
+            Ok((rest.into(), remaining))
         }
-        Some(_) => Ok(bytes.clone()),
+        Some(_) => Ok((bytes.clone(), remaining)),
         None => Err(format!(
             "the local log has no whole batch between offsets {from} and {until}"
         )),

@@ -244,9 +244,9 @@ impl Job<'_> {
                 return Err("the partition has changed".to_owned().into());
             }
             let room = plan.chunk_bytes - writer.size();
-            let batches = local::read_up_to(hosted, writer.end(), until, room).await?;
+            let (batches, remaining) = local::read_up_to(hosted, writer.end(), until, room).await?;
             self.throttle(batches.len()).await;
-            self.pace(writer.end(), batches.len()).await;
+            self.pace(batches.len(), remaining).await;
             if let Some(states) = &mut states {
                 let now = self.archive.clock.wall();
                 record::batches(&batches)
@@ -312,10 +312,9 @@ impl Job<'_> {
         Ok(aborted)
     }
 
-    /// Yields to writes after reading `bytes` at offset `from`, unless the upload is urgent.
-    async fn pace(&self, from: Offset, bytes: usize) {
+    /// Yields to writes after reading `bytes` of the `remaining` ones, unless the upload is urgent.
+    async fn pace(&self, bytes: usize, remaining: u64) {
         let (hosted, clock) = (self.hosted, &self.archive.clock);
-        let remaining = hosted.with(|partition, _| partition.log().bytes_after(from));
         let now = clock.now().monotonic;
         let is_urgent = hosted
             .pacing

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Now};
-use kuorum_replication::pacing::DiskPacer;
+use kuorum_replication::pacing::{DiskPacer, GainRate};
 use kuorum_storage::AnyDir;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -35,6 +35,7 @@ pub(super) struct Hosts {
     pub(super) has_several_dirs: bool,
     pub(super) committers: HashMap<DirectoryId, Arc<Committer>>,
     pub(super) pacers: HashMap<DirectoryId, Arc<Mutex<DiskPacer>>>,
+    pub(super) copy_gain: Arc<Mutex<GainRate>>,
     /// The blocking threads of each log directory.
     pub(super) disk_threads: Mutex<Vec<(DirectoryId, Arc<DiskThreads>)>>,
 }
@@ -82,7 +83,10 @@ impl Shell for Hosts {
             deletions: Notify::new(),
             fetcher: Mutex::new(None),
             classifier: Mutex::default(),
-            pacing: Pacing::new(Arc::clone(&self.pacers[&directory])),
+            pacing: Pacing::new(
+                Arc::clone(&self.pacers[&directory]),
+                Arc::clone(&self.copy_gain),
+            ),
             committer: Arc::clone(&self.committers[&directory]),
             flush: OnceLock::new(),
             background_flush: OnceLock::new(),

@@ -154,6 +154,16 @@ impl<D: Dir> Log<D> {
         Ok(Some(read))
     }
 
+    /// Returns the bytes from the start of a read that `finish_read` has just validated to the log
+    /// end. Unlike [`Self::bytes_after`], it does not assume that records are equally large.
+    pub fn bytes_from(&self, found: &FoundRecords) -> u64 {
+        // Only the newest batches are read from memory, so little can follow them.
+        let Some((base, position)) = found.location else {
+            return found.batches.len() as u64;
+        };
+        self.bytes_after(base).saturating_sub(position)
+    }
+
     /// Prevents a later truncation from changing the file bytes in `range`, which `finish_read` has
     /// just validated and which may still be in transit on a socket. Truncating into a protected
     /// range requires copying the segment, so use this only for committed records, which are rarely

@@ -150,7 +150,9 @@ impl<D: Dir> ReadPlan<D> {
             }
             let is_sent = allows_file_range && segment.log.can_send();
             let sender = is_sent.then(|| Arc::clone(&segment.log) as _);
-            return extent.read(&*log, &first, wanted, &self.epochs, sender);
+            let mut found = extent.read(&*log, &first, wanted, &self.epochs, sender)?;
+            found.location = Some((extent.base, first.position));
+            return Ok(found);
         }
         let fits = wanted.at_least_one || wanted.max_bytes >= HEADER_SIZE;
         let last = skipped.filter(|_| fits);
