@@ -50,8 +50,11 @@ pub enum IdentityError {
          with the ids that `kuorum status -o json` shows for this voter (docs/operations.md)"
     )]
     Damaged { path: String, reason: String },
-    #[error("{path} cannot be used: {source}; check that it exists, is writable and has room")]
-    Io { path: String, source: io::Error },
+    #[error(
+        "{path} cannot be used: {cause}; check that it exists and has room, and that it and its \
+         files belong to the user that runs the controller"
+    )]
+    Io { path: String, cause: io::Error },
     #[error(
         "`{0}` is not a valid cluster id: use letters, digits, - and _, at most 64 of them, or --generate"
     )]
@@ -114,9 +117,9 @@ pub fn format_dir(
         return Err(IdentityError::BadClusterId(cluster_id.to_owned()));
     }
     let dir = AnyDir::new(dir);
-    let failed = |source| IdentityError::Io {
+    let failed = |cause| IdentityError::Io {
         path: dir.path(),
-        source,
+        cause,
     };
     if dir.create().map_err(failed)? {
         dir.sync_parent().map_err(failed)?;
@@ -162,9 +165,9 @@ pub fn format_standalone(
     } = open(path, node)?;
     STANDALONE
         .write(&dir, b"")
-        .map_err(|source| IdentityError::Io {
+        .map_err(|cause| IdentityError::Io {
             path: dir.path(),
-            source,
+            cause,
         })?;
     Ok(identity)
 }
@@ -183,9 +186,9 @@ pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityErro
 /// # Errors
 /// As [`open`].
 pub fn open_dir(dir: AnyDir, node: ControllerId) -> Result<MetadataDir, IdentityError> {
-    let failed = |source| IdentityError::Io {
+    let failed = |cause| IdentityError::Io {
         path: dir.path(),
-        source,
+        cause,
     };
     if !dir.exists().map_err(failed)? {
         return Err(IdentityError::Unformatted { path: dir.path() });
@@ -206,9 +209,9 @@ fn lock(dir: &AnyDir) -> Result<<AnyDir as Dir>::Lock, IdentityError> {
     match dir.lock(LOCK) {
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => Err(IdentityError::Locked { path: dir.path() }),
-        Err(source) => Err(IdentityError::Io {
+        Err(cause) => Err(IdentityError::Io {
             path: dir.path(),
-            source,
+            cause,
         }),
     }
 }
@@ -233,9 +236,9 @@ fn expect(
 fn read(dir: &AnyDir) -> Result<Option<Identity>, IdentityError> {
     let bytes = dir
         .read_file(META_PROPERTIES)
-        .map_err(|source| IdentityError::Io {
+        .map_err(|cause| IdentityError::Io {
             path: dir.path(),
-            source,
+            cause,
         })?;
     let damaged = |reason: &str| IdentityError::Damaged {
         path: dir.path(),
@@ -250,9 +253,9 @@ fn read(dir: &AnyDir) -> Result<Option<Identity>, IdentityError> {
             Ok(true) => Err(damaged(
                 "it is missing, but the controller's other files exist",
             )),
-            Err(source) => Err(IdentityError::Io {
+            Err(cause) => Err(IdentityError::Io {
                 path: dir.path(),
-                source,
+                cause,
             }),
         };
     };

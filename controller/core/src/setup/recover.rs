@@ -217,9 +217,9 @@ fn renew(config: &ControllerConfig, directory: MetadataDir) -> Result<MetadataDi
         directory.identity.cluster_id.clone(),
     );
     let removed = directory.dir.remove(META_PROPERTIES);
-    removed.map_err(|source| IdentityError::Io {
+    removed.map_err(|cause| IdentityError::Io {
         path: directory.dir.path(),
-        source,
+        cause,
     })?;
     drop(directory);
     identity::format(path, &cluster_id, config.node_id)?;
