@@ -53,7 +53,7 @@ impl Recover {
         let earlier: Result<RestoreProgress, _> = Admin::new(global)?.get(PROGRESS).await;
         if earlier.is_ok() && !self.dry_run {
             note("a restore from the archive was confirmed earlier; nothing new is started");
-            return report(global, true).await;
+            return report(global, true, self.rehearsal).await;
         }
         let plan = send(global, &request).await?;
         if !self.dry_run || !plan.blockers.is_empty() {
@@ -89,7 +89,7 @@ impl Recover {
         request.confirm = Some(plan.id);
         let finished = send(global, &request).await?;
         if finished.point.is_some() {
-            return report(global, !is_last).await;
+            return report(global, !is_last, self.rehearsal).await;
         }
         note(
             "The cluster is recovered. Check `kuorum status`, set the retention of the topics \
@@ -103,7 +103,7 @@ impl Recover {
 }
 
 /// Waits for a restore from the archive, and prints where each partition ends.
-async fn report(global: &Global, with_json: bool) -> Result<(), Failure> {
+async fn report(global: &Global, with_json: bool, is_rehearsal: bool) -> Result<(), Failure> {
     fail_on_closed_pipe();
     let report = restore_progress::wait(global, PROGRESS).await?;
     match global.output {
@@ -111,12 +111,15 @@ async fn report(global: &Global, with_json: bool) -> Result<(), Failure> {
         Output::Json if with_json => json(&report)?,
         Output::Json => {}
     }
-    note(
+    note(if is_rehearsal {
+        "The rehearsal is restored. Older records stay in the archive that it was restored from. \
+         To keep this cluster, run `kuorum archive copy-inherited`."
+    } else {
         "The cluster is restored. Offsets from each partition's end on are used again, so restart \
          the clients and correct offsets that they store elsewhere. Check `kuorum status`, set any \
          retention that was lifted, and add the other controllers. Keep the archive that it was \
-         restored from until the health note ARCHIVE_INHERITED ends.",
-    );
+         restored from until the health note ARCHIVE_INHERITED ends."
+    });
     restore_progress::check_complete(&report.topics)
 }
 
