@@ -93,13 +93,14 @@ pub(crate) async fn authenticate(
             session.identity.clone()
         }
         None => {
+            let knew_users = remote_users::are_known(&admin);
             let (authenticator, users) = (&admin.security.authenticator, users(&admin));
             match authenticator
                 .authenticate(&peer, &head.headers, &users)
                 .await
             {
                 Ok(identity) => identity,
-                Err(error) => return reject(&admin, &error),
+                Err(error) => return reject(&admin, &error, knew_users),
             }
         }
     };
@@ -170,8 +171,9 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    let image = admin.quorum.image();
+    // In this order, the image is never from before the replay that ended the use of `remote`.
     let remote = remote_users::current(admin);
+    let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {
         None => image.scram_credential(user, mechanism).cloned(),
         Some(remote) => remote
@@ -214,13 +216,14 @@ fn session(admin: &Admin, peer: &Peer, headers: &HeaderMap) -> Option<Session> {
 }
 
 /// Returns the problem response for a refused login.
-pub(crate) fn reject(admin: &Admin, error: &LoginError) -> Response {
+pub(crate) fn reject(admin: &Admin, error: &LoginError, knew_users: bool) -> Response {
     let detail = error.client_message();
     let problem = match error {
         LoginError::Overloaded => ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, detail),
         // Without the cluster's SCRAM users, a rejection does not mean that the password is wrong.
-        LoginError::Rejected(_) if !remote_users::are_known(admin) => {
-            let detail = "cannot verify the credentials: this controller has no metadata yet";
+        LoginError::Rejected(_) if !knew_users => {
+            let detail =
+                "cannot verify the credentials: this controller has no current metadata yet";
             ApiError::no_controller(None, detail)
         }
         _ => ApiError::new(ProblemCode::AuthenticationFailed, detail),

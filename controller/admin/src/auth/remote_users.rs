@@ -1,5 +1,6 @@
-//! SCRAM credentials for a controller that has no metadata, for example after it lost its disk. It
-//! reads them from a member of the quorum, so that it can authenticate the requests that it forwards.
+//! SCRAM credentials for a controller whose metadata is missing or old, because it has lost its disk
+//! or has just restarted. It reads them from a member of the quorum, so that it can authenticate the
+//! requests that it forwards.
 //!
 //! Invariant: passwords stay on the controller that received them. The credentials are served only
 //! on the quorum listener, whose metadata feed has them too.
@@ -43,7 +44,7 @@ pub(crate) struct RemoteUsers {
 
 /// Fetches the credentials, if this controller needs them and has no recent ones.
 pub(crate) async fn refresh(admin: &Admin) {
-    if has_metadata(admin) || admin.config.admin.security.sasl.is_none() {
+    if admin.quorum.has_replayed() || admin.config.admin.security.sasl.is_none() {
         return;
     }
     let users = &admin.security.remote_users;
@@ -55,17 +56,18 @@ pub(crate) async fn refresh(admin: &Admin) {
     }
 }
 
-/// Returns what the last fetch gave, unless this controller has metadata of its own.
+/// Returns what the last fetch gave, unless this controller has replayed its own metadata.
 pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
-    match has_metadata(admin) {
+    match admin.quorum.has_replayed() {
         true => None,
         false => admin.security.remote_users.credentials.lock().clone(),
     }
 }
 
-/// Whether this controller knows the cluster's users, from either source.
+/// Whether this controller knows the cluster's users, from either source. Ask before checking a
+/// password, which is slow enough for the metadata to arrive meanwhile.
 pub(crate) fn are_known(admin: &Admin) -> bool {
-    has_metadata(admin) || current(admin).is_some()
+    admin.quorum.has_replayed() || current(admin).is_some()
 }
 
 /// Serves this controller's credentials to another controller.
@@ -82,10 +84,6 @@ pub(crate) async fn serve(State(admin): State<Admin>) -> Json<Vec<UserCredential
         }
     }
     Json(all)
-}
-
-fn has_metadata(admin: &Admin) -> bool {
-    admin.quorum.published().applied_end() > 0
 }
 
 async fn fetch(admin: &Admin) -> Option<Vec<UserCredential>> {

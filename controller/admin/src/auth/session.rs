@@ -55,6 +55,7 @@ pub(crate) async fn create(
         }
     };
     remote_users::refresh(&admin).await;
+    let knew_users = remote_users::are_known(&admin);
     let (authenticator, users) = (&admin.security.authenticator, users(&admin));
     // Do not accept a session cookie as the credential for logging in, because a session could then
     // renew itself forever.
@@ -63,7 +64,7 @@ pub(crate) async fn create(
         None => authenticator.authenticate(&peer, &headers, &users).await,
     };
     match identity {
-        Err(error) => reject(&admin, &error),
+        Err(error) => reject(&admin, &error, knew_users),
         Ok(identity) if identity.login.is_none() => {
             Json(view(&admin, &identity, None)).into_response()
         }

@@ -269,6 +269,7 @@ struct Inner {
     published: Arc<Published>,
     /// When this member started, in Unix milliseconds.
     started_at_ms: i64,
+    log_end_at_start: u64,
     disk: Mutex<Option<Box<DiskCondition>>>,
     log: Arc<dyn LogInfo>,
     campaign: Campaign,
@@ -380,6 +381,7 @@ impl Quorum {
         )?;
         let published = machine.published();
         log.check_snapshot()?;
+        let (_, log_end_at_start) = log.bounds();
         log.resume_as(identity.controller_id);
         let network = Network::new(
             client,
@@ -441,6 +443,7 @@ impl Quorum {
                 config,
                 published,
                 started_at_ms: clock.now().wall.0,
+                log_end_at_start,
                 disk: Mutex::new(None),
                 log,
                 campaign,
@@ -495,6 +498,15 @@ impl Quorum {
     /// The image as of the last applied entry here.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.inner.published.image()
+    }
+
+    /// Whether the image is at least as new as before this member's restart, and not empty. Until a
+    /// leader tells it which entries are committed, a member has applied only its snapshot.
+    pub fn has_replayed(&self) -> bool {
+        let inner = &self.inner;
+        let applied = inner.published.applied_end().unsigned_abs();
+        // The leader may have truncated uncommitted entries.
+        applied > 0 && (applied >= inner.log_end_at_start || applied >= inner.log.bounds().1)
     }
 
     /// Returns the identity and state that this member reports to its peers.

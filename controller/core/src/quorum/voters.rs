@@ -98,8 +98,8 @@ impl Quorum {
         join_all(others).await.into_iter().flatten().next()
     }
 
-    /// Looks for another controller of this cluster that has metadata, at the configured addresses.
-    /// Returns the id and address of the one that has applied the most.
+    /// Looks for another controller of this cluster that has newer metadata, at the configured
+    /// addresses. Returns the id and address of the one that has applied the most.
     pub async fn find_member(&self) -> Option<(ControllerId, String)> {
         let me = self.identity();
         let ask = |address: String| async move {
@@ -110,7 +110,7 @@ impl Quorum {
                 .ok()?;
             let is_member = info.cluster_id == me.cluster_id
                 && info.directory_id != me.directory_id
-                && info.applied_end > Some(0);
+                && info.applied_end > Some(self.published().applied_end());
             is_member.then_some((info.applied_end, info.controller_id, address))
         };
         let configured = self.config().addresses.iter();

@@ -86,6 +86,26 @@ async fn with_history(of_leader: bool) -> (Members, ControllerId, Files) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restarted_member_knows_that_its_snapshot_is_old() {
+    let mut members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
+    let id = members.active(&ALL).await % 3 + 1;
+    create(&members, &ALL, 0..2).await;
+    let raft = members.quorum(id).inner.raft.clone();
+    raft.trigger().snapshot().await.unwrap();
+    members.clock.sleep(SECOND).await;
+    create(&members, &ALL, 2..3).await;
+
+    members.network.cut_off(id);
+    members.restart(id).await;
+    let quorum = members.quorum(id);
+    let state = || (quorum.image().topic_count(), quorum.has_replayed());
+    assert_eq!(state(), (2, false));
+    members.network.mend();
+    members.clock.sleep(6 * SECOND).await;
+    assert_eq!(state(), (3, true));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_with_one_bad_file_refuses_to_start_or_agrees() {
     let (mut members, id, older) = with_history(true).await;
     let names: Vec<_> = read(&members.disk(id)).into_keys().collect();
