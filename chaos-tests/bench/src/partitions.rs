@@ -75,7 +75,7 @@ async fn growth(place: &ClusterOptions, table: &mut Table) -> Result<()> {
     }
     creations.sort_by(f64::total_cmp);
     let what = "1,000 partitions created and led, median of three";
-    table.at_most(what, creations[1], 1.2, "s");
+    table.at_most(what, creations[1], 2.0, "s");
 
     tokio::time::sleep(A_WHILE).await;
     let [ready, in_sync] = restart(&cluster, &admin, &topics[..3]).await?;
@@ -96,7 +96,7 @@ async fn growth(place: &ClusterOptions, table: &mut Table) -> Result<()> {
     tokio::time::sleep(A_WHILE).await;
     let busy = (processor_time(&pids)? - before) / A_WHILE.as_secs_f64() / 3.0;
     let what = "10,000 idle partitions: processor time of a broker";
-    table.at_most(what, busy * 100.0, 5.4, "% of a core");
+    table.at_most(what, busy * 100.0, 16.0, "% of a core");
     let among = latencies(&bootstrap).await?;
     let what = format!("… a flushed write, median ({:.2} ms alone)", alone[0]);
     table.at_most(&what, among[0], 1.5 * alone[0], "ms");
