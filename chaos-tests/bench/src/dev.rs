@@ -41,8 +41,15 @@ pub struct Arguments {
 struct Figures {
     ready_seconds: f64,
     transaction_seconds: f64,
-    idle_megabytes: f64,
-    idle_percent: f64,
+    idle: Idle,
+}
+
+/// What an idle node takes.
+#[derive(Debug, Default)]
+struct Idle {
+    resident_megabytes: f64,
+    anonymous_megabytes: f64,
+    core_percent: f64,
 }
 
 /// A running `kuorum dev`.
@@ -65,37 +72,41 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         None => None,
     };
     let mut table = Table::default();
-    let mut row = |what: &str, unit: &str, limit: f64, get: fn(&Figures) -> f64| {
+    let mut row = |what: &str, unit: &str, limit: Option<f64>, get: fn(&Figures) -> f64| {
+        let bound = limit.map(|limit| format!("at most {limit} {unit}"));
         let beside = theirs
             .as_ref()
-            .map(|it| format!("; Kafka: {:.2} {unit}", get(it)));
-        let bound = format!("at most {limit} {unit}{}", beside.unwrap_or_default());
+            .map(|kafka| format!("Kafka: {:.2} {unit}", get(kafka)));
         table.row(
-            what,
+            &format!("kuorum dev: {what}"),
             &format!("{:.2} {unit}", get(&ours)),
-            &bound,
-            get(&ours) <= limit,
+            &Vec::from_iter(bound.into_iter().chain(beside)).join("; "),
+            limit.is_none_or(|limit| get(&ours) <= limit),
         );
     };
-    row("kuorum dev: ready, median", "s", 0.3, |it| it.ready_seconds);
+    row("ready, median", "s", Some(0.3), |node| node.ready_seconds);
     row(
-        "kuorum dev: a first transaction read through a group, median",
+        "a first transaction read through a group, median",
         "s",
-        1.5,
-        |it| it.transaction_seconds,
+        Some(1.5),
+        |node| node.transaction_seconds,
     );
-    row("kuorum dev: resident memory when idle", "MB", 55.0, |it| {
-        it.idle_megabytes
+    // Most of it is the program's file, of which each kernel maps a different share.
+    row("resident memory when idle", "MB", None, |node| {
+        node.idle.resident_megabytes
     });
-    row("kuorum dev: share of a core when idle", "%", 2.2, |it| {
-        it.idle_percent
+    row("anonymous memory when idle", "MB", Some(16.0), |node| {
+        node.idle.anonymous_megabytes
+    });
+    row("share of a core when idle", "%", Some(2.2), |node| {
+        node.idle.core_percent
     });
     Ok(table.verdict("bench-dev"))
 }
 
 async fn measure_dev(arguments: &Arguments) -> Result<Figures> {
     let program = std::env::current_exe()?.with_file_name("kuorum");
-    let (mut ready, mut transaction, mut idle) = (Vec::new(), Vec::new(), (0.0, 0.0));
+    let (mut ready, mut transaction, mut idle) = (Vec::new(), Vec::new(), Idle::default());
     for round in 0..arguments.rounds {
         let began = Instant::now();
         let child = Command::new(&program)
@@ -119,8 +130,7 @@ async fn measure_dev(arguments: &Arguments) -> Result<Figures> {
     Ok(Figures {
         ready_seconds: median(&ready),
         transaction_seconds: median(&transaction),
-        idle_megabytes: idle.0,
-        idle_percent: idle.1,
+        idle,
     })
 }
 
@@ -132,12 +142,10 @@ async fn measure_kafka(script: &Path, arguments: &Arguments) -> Result<Figures> 
     first_transaction(&kafka.bootstrap).await?;
     let transaction_seconds = began.elapsed().as_secs_f64();
     let pid = *kafka.pids()?.first().context("Kafka does not run")?;
-    let (idle_megabytes, idle_percent) = watch_idle(pid, arguments.idle).await?;
     Ok(Figures {
         ready_seconds,
         transaction_seconds,
-        idle_megabytes,
-        idle_percent,
+        idle: watch_idle(pid, arguments.idle).await?,
     })
 }
 
@@ -168,12 +176,14 @@ async fn first_transaction(bootstrap: &str) -> Result<()> {
     Ok(consumer.close(TIMEOUT).await?)
 }
 
-/// Returns the resident megabytes of a process, and the percentage of a core that it takes.
-async fn watch_idle(pid: u32, seconds: u64) -> Result<(f64, f64)> {
+async fn watch_idle(pid: u32, seconds: u64) -> Result<Idle> {
     // Let the work that the first requests caused end.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = processor_time(&[pid])?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let percent = 100.0 * (processor_time(&[pid])? - before) / seconds as f64;
-    Ok((resident_bytes(pid, "VmRSS")? as f64 / 1e6, percent))
+    Ok(Idle {
+        core_percent: 100.0 * (processor_time(&[pid])? - before) / seconds as f64,
+        resident_megabytes: resident_bytes(pid, "VmRSS")? as f64 / 1e6,
+        anonymous_megabytes: resident_bytes(pid, "RssAnon")? as f64 / 1e6,
+    })
 }
