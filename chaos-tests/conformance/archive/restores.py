@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -22,7 +23,9 @@ MEGABYTES = int(os.environ.get("MB") or 2000)
 # Long enough to transfer the topic several times.
 TIMEOUT = 120 + MEGABYTES
 DOCS = Path(__file__).resolve().parents[3] / "docs"
-MANUAL = (DOCS / "archive.md").read_text() + (DOCS / "recovery.md").read_text()
+PAGES = (DOCS / "archive.md").read_text() + (DOCS / "recovery.md").read_text()
+# Joins the lines of a continued command.
+MANUAL = re.sub(r"\\\n *", "", PAGES)
 PROGRAMS = Path(os.environ["KUORUM"]).parent
 MOVED, OWN = "moved", "restored"
 STOCK_CLIENTS = ("librdkafka", "java", "franz-go", "sarama")
@@ -90,11 +93,11 @@ def found_quorum(source_url: str, settings: Mapping[str, str | None]) -> None:
     cluster_id = (cluster.DIRECTORY / "cluster_id").read_text().strip()
     values = {"CLUSTER_ID": cluster_id, "s3://BUCKET/PATH": source_url}
     for role, node in (("controller", 1), ("broker", 1), ("broker", 2), ("broker", 3)):
-        home, file = cluster.DIRECTORY / f"{role}-{node}", f"{role}.properties"
+        home, file = cluster.DIRECTORY / f"{role}-{node}", f"/etc/kuorum/{role}.properties"
         shutil.rmtree(home / "data")
-        values[file] = str(home / file)
+        values[file] = str(home / f"{role}.properties")
         documented(f"kuorum-{role} format --config {file} --cluster-id CLUSTER_ID", values=values)
-    recover = "kuorum-controller recover --config controller.properties --from-archive"
+    recover = "kuorum-controller recover --config /etc/kuorum/controller.properties --from-archive"
     documented(f"{recover} s3://BUCKET/PATH", values=values)
     cluster.start(controllers="1")
 
