@@ -171,7 +171,7 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    // In this order, the image is never from before the replay that ended the use of `remote`.
+    // Read the image last, so that it is current if the log's replay finishes between the two.
     let remote = remote_users::current(admin);
     let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {
