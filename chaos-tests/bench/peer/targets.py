@@ -100,8 +100,9 @@ TLS_TARGETS = (
            aim=0.75, limit=0.58, per_cell="write-1k"),
     Target("Writes per CPU-second, node TLS too ÷ plaintext", "secured-write-1k", "mb_per_cpu",
            aim=0.6, limit=0.4, per_cell="write-1k"),
+    # Plaintext reads use sendfile, whose cost varies by a factor of 1.7 between trials.
     Target("Reads per CPU-second, TLS ÷ plaintext", "secured-read", "mb_per_cpu",
-           aim=0.33, limit=0.24, per_cell="read", durability="page.cache"),
+           aim=0.33, limit=0.14, per_cell="read", durability="page.cache"),
 )
 
 
