@@ -31,6 +31,14 @@ securityContext:
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
+{{- define "kuorum.hookAnnotations" -}}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+helm.sh/hook-output-log-policy: hook-failed
+# A sidecar would keep the pod from ending.
+sidecar.istio.io/inject: "false"
+linkerd.io/inject: disabled
+{{- end }}
+
 {{/* The variables of a node. Takes (list $ role), as do the next two. */}}
 {{- define "kuorum.env" -}}
 {{- $ := first . }}{{ $role := last . -}}

@@ -11,8 +11,7 @@ metadata:
   annotations:
     # A rollback uses what was rendered back then, so it cannot know whether it removes brokers.
     helm.sh/hook: pre-rollback{{ if gt $installed (int .Values.broker.replicas) }},pre-upgrade{{ end }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
+    {{- include "kuorum.hookAnnotations" $ | nindent 4 }}
 spec:
   restartPolicy: Never
   {{- include "kuorum.pod" (list . .Values.controller) | nindent 2 }}

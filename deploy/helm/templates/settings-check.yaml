@@ -17,11 +17,7 @@ metadata:
   annotations:
     # A rollback may name a revision that this check has refused.
     helm.sh/hook: pre-upgrade,pre-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
-    # A sidecar would keep the pod from ending.
-    sidecar.istio.io/inject: "false"
-    linkerd.io/inject: disabled
+    {{- include "kuorum.hookAnnotations" $ | nindent 4 }}
     kuorum/settings: |
       {{- include "kuorum.settings" (list $ $role (include "kuorum.firstId" $role)) | trim | nindent 6 }}
 spec:
