@@ -32,11 +32,11 @@
   {{- end }}
   {{- $_ = set $fixed "listeners" $listeners }}
   {{- $_ = set $fixed "advertised.listeners" $advertised }}
-  {{- $_ = set $fixed "http.listener" "0.0.0.0:9112" }}
+  {{- $_ = set $fixed "http.listener" "[::]:9112" }}
   {{- if ($.Values.racks).label }}{{ $_ = set $fixed "broker.rack" "${directory:/etc/kuorum-rack:rack}" }}{{ end }}
 {{- else }}
-  {{- $_ = set $fixed "controller.listener" "0.0.0.0:9122" }}
-  {{- $_ = set $fixed "admin.listener" "0.0.0.0:9132" }}
+  {{- $_ = set $fixed "controller.listener" "[::]:9122" }}
+  {{- $_ = set $fixed "admin.listener" "[::]:9132" }}
   {{- $_ = set $defaults "admin.allow.unauthenticated" (not $auth.secret) }}
   {{- $hosts := printf "%[1]s,%[1]s.%[2]s,%[1]s.%[2]s.svc,%[1]s.%[3]s" (print $name "-admin") $.Release.Namespace $domain }}
   {{- $_ = set $defaults "admin.allowed.hosts" $hosts }}
