@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ quote $account }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
   annotations: {{ $values.annotations | default dict | toJson }}
 {{- end }}

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-{{ $role }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" $ | nindent 4 }}
 # Each pod has its own file, because the image has no shell to compute an id or a port.
 data:

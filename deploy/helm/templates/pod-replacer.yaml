@@ -10,6 +10,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $replacer }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 {{- /* The nodes may get their access to the registry from their account. */}}
 {{- $ofNodes := lookup "v1" "ServiceAccount" .Release.Namespace (include "kuorum.serviceAccount" . | default "default") }}
@@ -21,6 +22,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $replacer }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 rules:
   - { apiGroups: [apps], resources: [statefulsets, controllerrevisions], verbs: [get] }
@@ -31,6 +33,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $replacer }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $replacer }} }
 subjects: [{ kind: ServiceAccount, name: {{ $replacer }}, namespace: {{ quote .Release.Namespace }} }]
@@ -39,6 +42,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $replacer }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 spec:
   # It is needed when a machine has failed, and Kubernetes takes five minutes to move a pod from there.

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-brokers-must-be-empty
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "kuorum.labels" . | nindent 4 }}
     app.kubernetes.io/component: scale-check

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 spec:
   clusterIP: None
@@ -14,6 +15,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-bootstrap
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 spec:
   ports: [{ name: client, port: 9092, targetPort: client }]
@@ -25,6 +27,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-admin
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" . | nindent 4 }}
 spec:
   # Without a majority no controller is ready, and that is when operators need to ask one.
@@ -41,6 +44,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-broker-{{ $id }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" $ | nindent 4 }}
   annotations: {{ toJson $external.annotations | replace "{id}" $id }}
 spec:

@@ -11,6 +11,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-check-{{ $role }}-settings
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "kuorum.labels" $ | nindent 4 }}
     app.kubernetes.io/component: settings-check

@@ -11,6 +11,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}-{{ $role }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" $ | nindent 4 }}
 spec:
   replicas: {{ $values.replicas }}
@@ -146,6 +147,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}-{{ $role }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "kuorum.labels" $ | nindent 4 }}
 spec:
   maxUnavailable: 1
