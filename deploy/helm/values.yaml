@@ -14,6 +14,8 @@ clusterDomain: cluster.local
 # Labels for every object and pod.
 commonLabels: {}
 priorityClassName: ""
+# The user and group of all pods, or `assigned` where the platform chooses them, as OpenShift does.
+userId: 65532
 # With Parallel, an update does not wait for pods that are down.
 podManagementPolicy: OrderedReady
 # Runs the pod replacer, which may create pods in the namespace. Without it, Kubernetes replaces a lost pod
