@@ -79,7 +79,8 @@ build() { # stage name
 }
 
 version=$(version_of "$from")
-pack_volumes volumes.tar 770
+# Any user may bring a volume of its own, and a node opens its data directory's parent to sync it.
+pack_volumes volumes.tar 775
 build kuorum "$image"
 echo "its files take $(tar -C "$root" -c . | gzip | wc -c | numfmt --to=si --format=%.1fB) compressed"
 
