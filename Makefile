@@ -145,7 +145,7 @@ image-check: $(STATIC) ## the images under Docker, Compose and Testcontainers: D
 	@DEFINITIONS="$(DEFINITIONS)" PARTS="$(PARTS)" chaos-tests/packages/run.sh images "$(STATIC_DIR)"
 
 chart-check: $(STATIC) ## the Helm chart on a real cluster: CHART_KUBECONFIG=FILE, CHART_LOAD=COMMAND, BEFORE=directory of older programs, PARTS="faults upgrade" (docs/kubernetes.md)
-	@BEFORE="$(BEFORE)" PARTS="$(PARTS)" chaos-tests/packages/run.sh chart "$(STATIC_DIR)"
+	@BEFORE="$(BEFORE)" PREVIOUS="$(PREVIOUS)" PARTS="$(PARTS)" chaos-tests/packages/run.sh chart "$(STATIC_DIR)"
 
 ARM64_TARGET := aarch64-unknown-linux-gnu
 ARM64_STATIC := $(if $(ARM64_FROM),,arm64-static)

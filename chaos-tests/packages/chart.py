@@ -1,6 +1,7 @@
 """Runs the Helm chart on a real cluster. docs/kubernetes.md says what it needs."""
 
 import contextlib
+import functools
 import json
 import os
 import secrets
@@ -16,10 +17,10 @@ import clients
 from checking import CHECKOUT, Failure, require, run, wait_for
 from release import CHART, Cluster, Release, image_values
 
-# The commit of the previous release.
-PREVIOUS = "3fc22a2"
 # The longest that a write may wait during an update of healthy pods.
 MAX_PAUSE_SECONDS = 3.5
+# Large enough that Helm would print it with an exponent.
+USER_ID = 1_000_680_000
 BALANCED = "external.type=LoadBalancer,external.allowUnauthenticated=true"
 REFUSED = {
     "broker.replicas=2": "lower it in config",
@@ -97,12 +98,19 @@ def rolling_update(what: str, release: Release, writer: clients.Writer) -> Itera
     print(f"  {report}")
 
 
+@functools.cache
+def previous_image() -> str:
+    if image := os.environ.get("CHART_OLD_IMAGE"):
+        return image
+    require(os.environ.get("BEFORE"), "the upgrade needs BEFORE or CHART_OLD_IMAGE")
+    return load(Path(os.environ["BEFORE"]))
+
+
 def upgrade(release: Release) -> None:
     archive = release.work / "previous.tgz"
-    tree = f"{PREVIOUS}:deploy/helm"
+    tree = f"{os.environ['PREVIOUS']}:deploy/helm"
     run("git", "-C", CHECKOUT, "archive", "--prefix=kuorum/", f"--output={archive}", tree)
-    image = os.environ.get("CHART_OLD_IMAGE") or load(Path(os.environ["BEFORE"]))
-    release.install(image_values(image), chart=archive)
+    release.install(image_values(previous_image()), chart=archive)
     writer = clients.Writer(release.client)
     with rolling_update("the upgrade from the previous release", release, writer):
         release.upgrade("--wait", image_values(release.image))
@@ -165,6 +173,7 @@ def smallest(release: Release) -> None:
         # Not every cluster has zones, but every machine has this label.
         "racks.label": "kubernetes.io/os",
         "priorityClassName": release.namespace,
+        "userId": USER_ID,
         "commonLabels.team": "payments",
         "broker.podLabels.tier": "data",
         "broker.env": [{"name": "STORE", "value": "/extra/ca.crt"}],
@@ -187,16 +196,32 @@ def smallest(release: Release) -> None:
     pod = release.pods()["broker-1"]
     require(pod["metadata"]["labels"].keys() >= {"team", "tier"}, "a label is missing")
     require(pod["spec"]["priority"] == -1, "the priority class is not used")
+    require(pod["spec"]["securityContext"]["runAsUser"] == USER_ID, "userId is not used")
+    require(pod["status"]["containerStatuses"][0]["restartCount"] == 0, "the broker has crashed")
     config = "/etc/kuorum/kuorum-broker-1.properties"
     settings = release.kubectl("exec", "kuorum-broker-1", "--", "kuorum-server", "settings", config)
     require("broker.rack=linux" in settings, f"the label is not the rack:\n{settings}")
-    print("  the broker has its rack, labels, priority and extra volume")
+    print("  the broker has its rack, labels, priority, user and extra volume")
+
+
+def check_manifests(cluster: Cluster) -> None:
+    """Covers what would fail only with a mesh, IPv6, assigned users or `kubectl apply`."""
+    values = f"--set={BALANCED},external.type=NodePort,racks.label=zone,userId=assigned"
+    text = run(*cluster.helm(), "template", "kuorum", CHART, "--namespace=other", values)
+    for manifest in text.split("\n---\n"):
+        if "\nkind: Cluster" not in manifest:
+            require('\n  namespace: "other"\n' in manifest, f"no namespace in\n{manifest}")
+        if "helm.sh/hook:" in manifest:
+            require("sidecar.istio.io/inject" in manifest, f"a sidecar would join\n{manifest}")
+    require("0.0.0.0" not in text, "a listener would not accept IPv6")
+    require("runAsUser" not in text, "a pod names its user although userId is `assigned`")
 
 
 def load(programs: Path) -> str:
     """Builds an image, gives it to CHART_LOAD, and returns its name."""
     command = os.environ.get("CHART_LOAD", "")
     require(command, "set CHART_LOAD, or name images that the cluster has (docs/kubernetes.md)")
+    require(shutil.which("buildah"), "install buildah first")
     # With a new name, the cluster cannot run the image of an earlier check.
     name = f"localhost/kuorum-check-{secrets.token_hex(3)}"
     with tempfile.TemporaryDirectory() as store:
@@ -219,18 +244,20 @@ def check(programs: Path) -> None:
     for tool in ("helm", "kubectl", "openssl"):
         require(shutil.which(tool), f"install {tool} first")
     cluster = Cluster.from_environment()
-    has_previous = os.environ.get("BEFORE") or os.environ.get("CHART_OLD_IMAGE")
-    require(has_previous or "upgrade" not in chosen, "the upgrade needs BEFORE or CHART_OLD_IMAGE")
     # These could point Helm or `kuorum` at another cluster.
     for name in [name for name in os.environ if name.startswith(("HELM_KUBE", "KUORUM_"))]:
         del os.environ[name]
     os.environ.update(KUORUM_PROFILE_FILE=os.devnull)
 
     run(*cluster.helm(), "lint", "--strict", CHART)
+    check_manifests(cluster)
     version = run(programs / "kuorum", "--version").split()[1]
     chart = (CHART / "Chart.yaml").read_text()
     require(f"appVersion: {version}\n" in chart, f"set appVersion in Chart.yaml to {version}")
     print(run(*cluster.kubectl(), "version"), end="")
+    if "upgrade" in chosen:
+        # Unusable programs must fail the check now, not after all the other parts.
+        previous_image()
     image = os.environ.get("CHART_IMAGE") or load(programs)
     for name in chosen:
         start, work = time.monotonic(), Path(tempfile.mkdtemp(prefix=f"kuorum-chart-{name}-"))

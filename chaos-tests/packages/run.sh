@@ -12,7 +12,13 @@ need_programs "$2" kuorum kuorum-server
 if [[ $1 == images && ${PARTS:-testcontainers} == *testcontainers* ]]; then
     "$checkout/chaos-tests/packages/modules/install.sh"
 fi
+builds_an_image() { # images|chart
+    case $1 in
+        images) [[ -z ${CHECK_IMAGE:-} ]] ;;
+        chart) [[ -z ${CHART_IMAGE:-} || (-n ${BEFORE:-} && -z ${CHART_OLD_IMAGE:-}) ]] ;;
+    esac
+}
 # Fetches what a build of the image needs, while the proxy is still set.
-[[ -n ${CHART_IMAGE:-}${CHECK_IMAGE:-}${ALLOW_DYNAMIC:-} ]] || prepare_notices
+if [[ -z ${ALLOW_DYNAMIC:-} ]] && builds_an_image "$1"; then prepare_notices; fi
 exec env -u http_proxy -u https_proxy -u HTTP_PROXY -u HTTPS_PROXY -u KUORUM_PROFILE PYTHONDONTWRITEBYTECODE=1 \
     "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" -u "$checkout/chaos-tests/packages/$1.py" "$2"
