@@ -138,6 +138,11 @@ impl Quorum {
     /// Stops this member if a majority has the other history.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
+        // A member with an empty log also asks its own configured address. A lone founder would take
+        // its own Raft request for that of another quorum, and stop.
+        if id == self.identity().controller_id {
+            return false;
+        }
         let Some(voter) = self.voter(id) else {
             return false;
         };

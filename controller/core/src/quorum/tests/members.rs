@@ -177,6 +177,10 @@ impl Transport for Wire {
                     return Err(client::Error::Request("refused".into()));
                 }
                 Some(member) if passes && is_for(&member, &request) => {
+                    if request.headers().contains_key(HEADER_TO_DIRECTORY) {
+                        let sender = controller_name(from);
+                        member.addressed_as_voter(&sender, "members").await;
+                    }
                     response(&member, path, request.body()).await
                 }
                 _ => std::future::pending().await,

@@ -217,6 +217,26 @@ async fn a_newer_copy_never_joins_its_history_to_the_majoritys() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lone_founder_is_not_stopped_by_its_own_requests() {
+    let voters = [(1, "controller-1:9093".to_owned())];
+    let config = QuorumConfig {
+        addresses: vec![(Some(1), voters[0].1.clone())],
+        ..QuorumConfig::default()
+    };
+    for delay_ms in [1, 10, 50, 100] {
+        let mut members = Members::new(1, &config);
+        members.network.delay(delay_ms * SECOND / 1000);
+        members.start_empty(1).await;
+        // Its request to its own address is then in flight during the founding.
+        members.clock.sleep(SECOND / 200).await;
+        members.quorum(1).bootstrap(voters.clone().into()).await;
+        members.clock.sleep(5 * SECOND).await;
+        assert!(!members.quorum(1).is_superseded(), "{delay_ms} ms");
+        members.active(&[1]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_lone_founder_is_stopped_by_another_quorum() {
     let mut members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
     for (is_recovered, cluster, age, stops) in [
