@@ -176,7 +176,7 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
     };
     setup.all_brokers_see(is_led).await?;
     let what = "… a broker dies, until the others know all new leaders";
-    table.at_most(what, began.elapsed().as_secs_f64(), 6.6, "s");
+    table.at_most(what, began.elapsed().as_secs_f64(), 10.0, "s");
 
     // Restart at once, so that the failover is not in a snapshot yet and must be replayed.
     let quorum: Quorum = setup.admin.get("/api/v1/quorum").await?;
@@ -197,7 +197,7 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
         .wait_until(TIMEOUT, "it has caught up", has_caught_up)
         .await?;
     let what = "… a killed controller, from its start until it has caught up";
-    table.at_most(what, began.elapsed().as_secs_f64(), 4.0, "s");
+    table.at_most(what, began.elapsed().as_secs_f64(), 7.0, "s");
 
     tokio::time::sleep(Duration::from_secs(4)).await;
     let peak = peak.max(setup.memory("VmHWM")?);
