@@ -138,8 +138,8 @@ impl Quorum {
     /// Stops this member if a majority has the other history.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
-        // A member with an empty log also asks its own configured address. A lone founder would take
-        // its own Raft request for that of another quorum, and stop.
+        // A controller with an empty log queries every configured voter, itself included. It must not
+        // send itself a Raft request: a single voter treats one as proof of a second quorum, and stops.
         if id == self.identity().controller_id {
             return false;
         }
