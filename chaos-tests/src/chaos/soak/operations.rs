@@ -151,8 +151,8 @@ async fn create_and_delete_topic(lab: &Lab) -> Result<()> {
     })
     .await?;
     sleep(HOLD_TIME).await;
-    // As `kuorum topics delete` does. Otherwise an outage can let the deletion proceed without a
-    // restore point, which health rightly reports for ten minutes.
+    // Require a restore point, as `kuorum topics delete` does. A deletion without one raises
+    // ARCHIVE_MISSED_DELETION for ten minutes, which would fail the round.
     let target = format!("{TEMPORARY_TOPIC}?require_point=true");
     retry(lab, "a topic is deleted", async || {
         unless(lab.admin.delete_topic(&target).await, "UNKNOWN_TOPIC")
