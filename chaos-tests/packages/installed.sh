@@ -112,6 +112,12 @@ in_root --purge kuorum 2>/dev/null
 [[ -e $root/var/lib/kuorum/data && -e $root/etc/kuorum/server.properties ]] || die "a purge deleted data or settings"
 echo "package: installing it again and purging it keep the data and the settings"
 
+sed -i /^kuorum:/d "$root/etc/passwd"
+in_root --install "$work"/dist/*.deb
+grep -q ^kuorum: "$root/etc/passwd" || die "no user was created for the existing group kuorum"
+in_root --purge kuorum 2>/dev/null
+echo "package: it installs where the group kuorum exists without the user"
+
 [[ $machine == "$host_machine" ]] || exit 0
 # shellcheck source=chaos-tests/packages/package-upgrade.sh
 source "$checkout/chaos-tests/packages/package-upgrade.sh"
