@@ -339,3 +339,35 @@ fn segments_that_linger_beside_their_merged_one_are_set_aside() {
     let set_aside = names.filter(|name| name.ends_with(".damaged")).count();
     assert!(set_aside > 0 && set_aside == segments.len() - merged);
 }
+
+#[test]
+fn an_interrupted_compaction_leaves_nothing_that_looks_damaged() {
+    for seed in 0..8 {
+        for changes in 0.. {
+            let dir = SimDir::new(seed);
+            let (mut log, _) = open(&dir, CheckpointedState::default());
+            (0..24).for_each(|key| fill(&mut log, key, 2));
+            assert!(compact(&mut log, 10));
+            (0..12).for_each(|key| fill(&mut log, 2 * key, 3));
+            let (end, expected) = (log.end_offset(), table(&log));
+            let known = CheckpointedState {
+                recovery_point: end,
+                high_watermark: end,
+                cleaned: log.cleaned(),
+                ..CheckpointedState::default()
+            };
+            dir.cut_power_after(changes);
+            let is_done = compact(&mut log, 20) && !dir.is_without_power();
+            drop(log);
+            dir.crash();
+            dir.clear_faults();
+            let (log, _) = open(&dir, known);
+            assert_eq!(log.damaged_at(), None, "seed {seed}, cut {changes}");
+            assert_eq!(table(&log), expected, "seed {seed}, cut {changes}");
+            if is_done {
+                assert!(changes > 20);
+                break;
+            }
+        }
+    }
+}

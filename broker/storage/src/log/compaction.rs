@@ -16,7 +16,7 @@ use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::horizon::Horizon;
-use crate::segment::list::remove_files;
+use crate::segment::list::{remove_files, remove_if_present};
 use crate::segment::{CLEANED, INDEX, LOG, SWAP, Segment, TIME_INDEX, file_name};
 
 const COMPACT: &str = "compact";
@@ -259,6 +259,10 @@ pub(super) fn swap_files<D: Dir>(
     let base = segment.base;
     let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
     compacted::forget(dir, base..segment.next)?;
+    // Recovery takes a compacted segment that contradicts its indexes for an older copy, but it
+    // rebuilds missing indexes. So the segment has none while its log file changes.
+    remove_if_present(dir, base, &[INDEX, TIME_INDEX])?;
+    dir.sync()?;
     let mut from = suffix;
     if !others.is_empty() {
         // The new segment replaces several old ones. First rename it to the `.swap`
@@ -273,15 +277,13 @@ pub(super) fn swap_files<D: Dir>(
         dir.sync()?;
         from = SWAP;
     }
-    // Indexes are only hints, so a crash that leaves them mismatched with the log file is
-    // harmless.
-    for extension in [INDEX, TIME_INDEX] {
-        dir.rename(&name(extension, suffix), &name(extension, ""))?;
-    }
     dir.rename(&name(LOG, from), &name(LOG, ""))?;
     // Make the swap durable now. If a power loss undid it but kept a later swap that dropped a
     // tombstone, the deleted key would reappear.
     dir.sync()?;
+    for extension in [INDEX, TIME_INDEX] {
+        dir.rename(&name(extension, suffix), &name(extension, ""))?;
+    }
     segment.renamed(dir)
 }
 

@@ -123,7 +123,16 @@ impl<D: Dir> Segments<D> {
 /// Removes a segment's three files, the log file last. Recovery removes any index left without a
 /// log file.
 pub(crate) fn remove_files<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
-    for extension in [INDEX, TIME_INDEX, LOG] {
+    remove_if_present(dir, base, &[INDEX, TIME_INDEX, LOG])
+}
+
+/// Removes those of a segment's files that have one of `extensions`.
+pub(crate) fn remove_if_present<D: Dir>(
+    dir: &D,
+    base: Offset,
+    extensions: &[&str],
+) -> io::Result<()> {
+    for extension in extensions {
         match dir.remove(&file_name(base, extension)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

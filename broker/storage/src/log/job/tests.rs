@@ -138,7 +138,7 @@ fn nothing_is_synced_under_the_lock() {
     let compacted = rewriting.next(|_| Ok(())).unwrap().unwrap();
     let install = |log: &mut Log<SimDir>| log.begin_install_compacted(compacted).unwrap();
     assert!(under_lock(&mut log, install));
-    assert_eq!(run_jobs(&mut log), 3, "a compaction's swap");
+    assert_eq!(run_jobs(&mut log), 4, "a compaction's swap");
 }
 
 /// A start that a client has seen must survive a crash, and a follower's must not move back.
