@@ -184,6 +184,7 @@ impl GroupWatch {
         let mut places = answers.places.into_iter();
         let groups = overviews.into_iter().map(|group| {
             let mut report = Report::new(&group, || places.next().flatten(), now);
+            self.recheck_expired(&mut report);
             report.never_committed = waiting.remove(&group.group).unwrap_or_default();
             (group.group, report)
         });
@@ -238,8 +239,19 @@ impl GroupWatch {
         let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
         let mut places = answers.places.into_iter();
-        let report = Report::new(&overview, || places.next().flatten(), now);
+        let mut report = Report::new(&overview, || places.next().flatten(), now);
+        self.recheck_expired(&mut report);
         Ok(report::detail(report, description, &answers.silent))
+    }
+
+    /// Reads the group's offsets again if `report` says that records were deleted unread.
+    fn recheck_expired(&self, report: &mut Report) {
+        let mut partitions = report.partitions.iter();
+        if partitions.any(|progress| progress.expired_offsets.is_some())
+            && let Ok((_, current)) = self.find(&report.summary.name)
+        {
+            report.recheck_expired(&current);
+        }
     }
 
     fn find(&self, group: &str) -> Result<(GroupDescription, Overview), RpcError> {

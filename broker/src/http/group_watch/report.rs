@@ -148,6 +148,22 @@ impl Report {
         }
     }
 
+    /// Stops counting deleted offsets as unread where `current` shows that the group has read them.
+    /// Kafka Streams deletes records as soon as it has committed, which can be after the report's
+    /// offsets were read, or before the transaction's marker has reached the coordinator.
+    pub(super) fn recheck_expired(&mut self, current: &Overview) {
+        for progress in &mut self.partitions {
+            let offsets = current
+                .offsets
+                .partition(&progress.topic, progress.partition);
+            let read =
+                offsets.and_then(|offsets| offsets.all().map(|commit| commit.offset.0).max());
+            if read >= progress.log_start_offset {
+                progress.expired_offsets = None;
+            }
+        }
+    }
+
     /// Returns the summary with the lag and last commit of `topic` alone, or `None` if the group
     /// does not consume it.
     pub(super) fn in_topic(&self, topic: &str) -> Option<Group> {
@@ -294,6 +310,21 @@ mod tests {
             let report = Report::new(&overview(&[committed], &[]), || Some(log), NOW);
             assert_eq!(report.partitions[0].expired_offsets, expected, "{row:?}");
         }
+    }
+
+    #[test]
+    fn offsets_that_the_group_has_read_in_the_meantime_have_not_expired() {
+        let log = PartitionOffsets {
+            start: Offset(90),
+            ..place(95, None)
+        };
+        let mut report = Report::new(&overview(&[80; 4], &[]), || Some(log), NOW);
+        report.recheck_expired(&overview(&[80, 90, 95], &[]));
+        let expired = report
+            .partitions
+            .iter()
+            .map(|progress| progress.expired_offsets);
+        assert_eq!(Vec::from_iter(expired), [Some(10), None, None, Some(10)]);
     }
 
     fn place(end: i64, unread_ms: Option<i64>) -> PartitionOffsets {
