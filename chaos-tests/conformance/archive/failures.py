@@ -128,8 +128,9 @@ def objects(bucket: Bucket) -> None:
     def _() -> None:
         cluster.restart(bucket.settings | {"archive.chunk.bytes": str(128 * cluster.MIB)})
         with bucket.failing(lambda *_: (503, "SlowDown")):
-            first = log.append(200)
-        cluster.wait_until_remote(log.name, first + 180)
+            # A chunk that is begun meanwhile splits the backlog, so half must fill three parts.
+            first = log.append(400)
+        cluster.wait_until_remote(log.name, first + 380)
         assert any(".chunk?partNumber=3" in upload for upload in bucket.uploads)
         equal(log.read(), log.written, "records")
         cluster.assert_verified()
