@@ -148,9 +148,9 @@ impl Report {
         }
     }
 
-    /// Stops counting deleted offsets as unread where `current` shows that the group has read them.
-    /// Kafka Streams deletes records as soon as it has committed, which can be after the report's
-    /// offsets were read, or before the transaction's marker has reached the coordinator.
+    /// Clears `expired_offsets` where the group's committed or pending offset has reached the log
+    /// start. Kafka Streams purges records right after a commit, so the offsets in this report may
+    /// not include that commit yet.
     pub(super) fn recheck_expired(&mut self, current: &Overview) {
         for progress in &mut self.partitions {
             let offsets = current

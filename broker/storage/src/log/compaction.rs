@@ -259,8 +259,8 @@ pub(super) fn swap_files<D: Dir>(
     let base = segment.base;
     let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
     compacted::forget(dir, base..segment.next)?;
-    // Recovery takes a compacted segment that contradicts its indexes for an older copy, but it
-    // rebuilds missing indexes. So the segment has none while its log file changes.
+    // Remove the old indexes first, so that a crash cannot leave them beside the new log file.
+    // Recovery would report that mismatch as damage, whereas it simply rebuilds missing indexes.
     remove_if_present(dir, base, &[INDEX, TIME_INDEX])?;
     dir.sync()?;
     let mut from = suffix;

@@ -126,7 +126,7 @@ pub(crate) fn remove_files<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
     remove_if_present(dir, base, &[INDEX, TIME_INDEX, LOG])
 }
 
-/// Removes those of a segment's files that have one of `extensions`.
+/// Removes the segment's files with the given extensions, ignoring any that are missing.
 pub(crate) fn remove_if_present<D: Dir>(
     dir: &D,
     base: Offset,
