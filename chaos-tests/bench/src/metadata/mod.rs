@@ -19,7 +19,7 @@ use kuorum_metadata::command::{
 use kuorum_metadata::rpc::PATH_COMMAND;
 use kuorum_protocol::BrokerId;
 
-use crate::measure::Table;
+use crate::measure::{Table, median};
 use broker::{Broker, Controllers};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -221,10 +221,11 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
     Ok(())
 }
 
-/// Both disk and memory rise and fall with snapshots, so this compares their peaks in the third
-/// and the last quarter of the run.
+/// Both disk and memory rise and fall with snapshots, so this compares the third and the last
+/// quarter of the run. Memory goes by its median, because its brief peaks vary by a fifth.
 async fn many_cycles(setup: &Setup, cycles: usize, table: &mut Table) -> Result<()> {
-    let (mut disk, mut memory) = ([0.0_f64; 4], [0.0_f64; 4]);
+    let mut disk = [0.0_f64; 4];
+    let mut memory: [Vec<f64>; 4] = Default::default();
     for cycle in 0..cycles {
         setup
             .create("short-lived".to_owned(), PARTITIONS_PER_CYCLE)
@@ -233,22 +234,23 @@ async fn many_cycles(setup: &Setup, cycles: usize, table: &mut Table) -> Result<
         if cycle % 20 == 0 {
             let quarter = cycle * 4 / cycles;
             disk[quarter] = disk[quarter].max(setup.disk()?);
-            memory[quarter] = memory[quarter].max(setup.memory("RssAnon")?);
+            memory[quarter].push(setup.memory("RssAnon")?);
         }
     }
-    println!("a topic created and deleted {cycles} times; the peaks of each quarter, in MB:");
-    for (what, peaks, tolerance) in [
-        ("… disk of a controller", disk, DISK_TOLERANCE_MB),
-        ("… memory of a controller", memory, memory[2] / 10.0),
+    let memory = memory.map(|samples| median(&samples));
+    println!("a topic created and deleted {cycles} times; each quarter, in MB:");
+    for (what, quarters, tolerance) in [
+        ("… peak disk of a controller", disk, DISK_TOLERANCE_MB),
+        ("… median memory of a controller", memory, memory[2] / 10.0),
     ] {
-        let found = peaks.map(|peak| format!("{peak:.0}")).join(" ");
-        let limit = peaks[2] + tolerance;
+        let found = quarters.map(|size| format!("{size:.0}")).join(" ");
+        let limit = quarters[2] + tolerance;
         match cycles >= FULL_CYCLES {
             true => table.row(
                 what,
                 &found,
                 &format!("the last at most {limit:.0}"),
-                peaks[3] <= limit,
+                quarters[3] <= limit,
             ),
             false => table.row(what, &found, "too few cycles to judge", true),
         }
