@@ -55,10 +55,13 @@ HARNESS=$(realpath -m "${HARNESS:-$BIN_DIR/harness}")
 export HARNESS
 cluster() { "$root/deploy/cluster.sh" "$@"; }
 
+# Some stories wait for retention, which by default runs every five minutes.
+frequent_retention=log.retention.check.interval.ms=2000
+
 if [ -n "${DEV:-}" ]; then
     export RF=1 DATA_DIRS="$work/dev"
     rm -rf "$DATA_DIRS"
-    exec 3< <(exec "$BIN_DIR/kuorum" dev --port "$PORT_BASE" --data "$DATA_DIRS" 2>"$work/dev.log")
+    exec 3< <(exec "$BIN_DIR/kuorum" dev --port "$PORT_BASE" --data "$DATA_DIRS" --set "$frequent_retention" 2>"$work/dev.log")
     dev=$!
     trap 'kill "$dev" 2>/dev/null; cat <&3; rm -rf "$work/dev"' EXIT
     if ! { IFS='=' read -rt 60 _ KUORUM_BOOTSTRAP && IFS='=' read -rt 60 _ KUORUM_ADMIN; } <&3; then
@@ -81,7 +84,7 @@ export KUORUM_BOOTSTRAP KUORUM_ADMIN LIBS="$work/jars" KUORUM="$BIN_DIR/kuorum" 
 # Replaces this script's cluster if it is of the other kind.
 use_cluster() { # open|secure
     local settings="log.cleaner.backoff.ms=500 group.share.min.record.lock.duration.ms=4000" secure=
-    settings+=" log.retention.check.interval.ms=2000"
+    settings+=" $frequent_retention"
     [ "$running" != given ] && [ "$running" != "$1" ] || return 0
     cluster clean
     unset KUORUM_COMMAND_CONFIG SECURE
