@@ -12,9 +12,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 import state
@@ -36,6 +37,11 @@ CLEARED = """
 
 def git(*words: str) -> str:
     return subprocess.check_output(["git", "-C", ROOT, *words], text=True).strip()
+
+
+def file_digest(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
 
 
 def select(parts: Sequence[Part], names: list[str]) -> list[Part]:
@@ -96,7 +102,7 @@ class Check:
     work: Path
     port_base: int
 
-    def checksum(self, part: Part) -> str:
+    def checksum(self, part: Part, digest_of: Callable[[Path], bytes] = file_digest) -> str:
         # `cargo install` builds its own programs, from the same source as the shipped ones.
         build = "shipped" if part.build == "release" else part.build
         names = (*PROGRAMS, "sim", "sim-shells") if build == "chaos" else PROGRAMS
@@ -109,13 +115,14 @@ class Check:
             files += [ROOT / name for name in sorted(listed.splitlines())]
         digest = hashlib.sha256()
         for path in files:
-            with path.open("rb") as file:
-                digest.update(hashlib.file_digest(file, "sha256").digest())
+            digest.update(digest_of(path.resolve()))
         return digest.hexdigest()[:16]
 
-    def standing(self, part: Part) -> tuple[Record, int]:
+    def standing(
+        self, part: Part, digest_of: Callable[[Path], bytes] = file_digest
+    ) -> tuple[Record, int]:
         try:
-            checksum = self.checksum(part)
+            checksum = self.checksum(part, digest_of)
         except FileNotFoundError as error:
             return Record(part.name, "", f"{state.NOT_RUN}: {error.filename} is missing"), 0
         return state.latest(state.load(self.state_file), part.name, checksum)
@@ -186,8 +193,10 @@ class Check:
         """Prints the table in Markdown, and returns whether every part has passed."""
         rows = [["Part", "Build", "Checksum", "Commit", "Runs", "Minutes", "Result"], ["---"] * 7]
         remaining = []
+        # Most rows share their programs, which are too large to read again for each.
+        digest_of = cache(file_digest)
         for part in parts:
-            record, runs = self.standing(part)
+            record, runs = self.standing(part, digest_of)
             effort = [str(runs), f"{record.seconds / 60:.0f}"]
             rows += [
                 [part.name, part.build, record.checksum, record.commit, *effort, record.result]
