@@ -19,7 +19,7 @@ pub(super) const THE_CRISIS: Scenario = Scenario {
     name: "the-crisis",
     story: "Log ends 100, 100 and 80; the two that have everything die. The topic that says false waits for them; the one that says true is led by the third, from offset 80.",
     guards: "the policy is the topic's; a returning log is cut to where the new epoch begins",
-    without: "cut at the high watermark (Kafka before 0.11) the returning logs keep [80, 100) beside the new records: replicas-identical",
+    without: "cut at the high watermark (Kafka before 0.11) the returning logs keep [80, 100) until their records are compared",
     fails_without: &[
         Mutation::TruncateToHighWatermark,
         Mutation::UncleanWhateverThePolicy,
@@ -120,6 +120,21 @@ async fn the_crisis(lab: &Lab) -> Result<()> {
     );
     // Whoever returned was cut to 80 and has the new records: the comparison of the disks at the
     // end says whether that is so.
+    ensure_truncated_by_epochs(lab)
+}
+
+/// A restarted follower also compares its last batch with the leader's. That repairs a wrong
+/// truncation too, so identical logs alone do not show that the epochs were used.
+fn ensure_truncated_by_epochs(lab: &Lab) -> Result<()> {
+    for broker in 1..=3 {
+        for home in lab.faults.cluster.homes(Process::Broker(broker)) {
+            let log = std::fs::read(home.join("log"))?;
+            ensure!(
+                !String::from_utf8_lossy(&log).contains("other records in the same leader epoch"),
+                "broker {broker} kept diverged records until it compared them with the leader's"
+            );
+        }
+    }
     Ok(())
 }
 
@@ -240,7 +255,7 @@ pub(super) const THREE_UNCLEAN_ELECTIONS: Scenario = Scenario {
     name: "three-unclean-elections",
     story: "Two replicas; in turn only one of them lives, leads uncleanly and is written to. Three rounds; then both live.",
     guards: "KIP-279: divergence over several epochs resolves; logs are identical, offsets unique, no hole",
-    without: "a follower that asks for one epoch's end only keeps records of an epoch the leader never had: replicas-identical",
+    without: "a follower that asks for one epoch's end only keeps records of an epoch the leader never had, until its records are compared",
     fails_without: &[Mutation::NoTruncation],
     checkers: &["replicas-identical", "offset-immutable"],
     needs: NOTHING,
@@ -287,7 +302,8 @@ async fn three_unclean_elections(lab: &Lab) -> Result<()> {
         }
     }
     lab.faults.start(Process::Broker(dead))?;
-    lab.whole().await
+    lab.whole().await?;
+    ensure_truncated_by_epochs(lab)
 }
 
 pub(super) const LAST_REPLICA_STANDING: Scenario = Scenario {
