@@ -61,7 +61,8 @@ frequent_retention=log.retention.check.interval.ms=2000
 if [ -n "${DEV:-}" ]; then
     export RF=1 DATA_DIRS="$work/dev"
     rm -rf "$DATA_DIRS"
-    exec 3< <(exec "$BIN_DIR/kuorum" dev --port "$PORT_BASE" --data "$DATA_DIRS" --set "$frequent_retention" 2>"$work/dev.log")
+    exec 3< <(exec "$BIN_DIR/kuorum" dev --port "$PORT_BASE" --data "$DATA_DIRS" \
+        --set "$frequent_retention" 2>"$work/dev.log")
     dev=$!
     trap 'kill "$dev" 2>/dev/null; cat <&3; rm -rf "$work/dev"' EXIT
     if ! { IFS='=' read -rt 60 _ KUORUM_BOOTSTRAP && IFS='=' read -rt 60 _ KUORUM_ADMIN; } <&3; then
