@@ -54,6 +54,9 @@ EMPTIED_BROKER = 3
 TIMEOUT_S = 1800
 # Brokers see payments before the work begins, as they would in production.
 LEAD_S = 2
+# Pacing takes its baseline from three pauses, eight seconds apart. Until they have passed, that is
+# the latency of this program's previous bulk load, and a copy of a few GB would end unpaced.
+COPY_LEAD_S = 25
 # The end of a partition that fills no chunk is not uploaded, so it must be a small share.
 CHUNKS_PER_PARTITION = 8
 WARMING_CELLS = ("latency", "write-1k", "read")
@@ -117,7 +120,7 @@ class Trials:
         for partition in self.cluster.directory.glob(f"broker-*/data/{self.history.name}-*"):
             machine.evict(partition)
 
-    def measure(self, run: Callable[[], Work]) -> Row:
+    def measure(self, run: Callable[[], Work], lead_s: float = LEAD_S) -> Row:
         if not self.options.cached:
             self.evict()
         machine.flush(self.cluster.directory)
@@ -129,7 +132,7 @@ class Trials:
                 stream.begin()
                 # Otherwise each payment would compete with the other cluster's.
                 time.sleep(0.5 / RATE)
-            time.sleep(LEAD_S)
+            time.sleep(lead_s)
             work = run()
             for stream in streams:
                 stream.stop()
@@ -183,7 +186,7 @@ class Trials:
 
         remaining = self.full_bytes // REPLICAS * (REPLICAS - 1)
         wait("one replica of each partition is deleted", lambda: self.stored_bytes() <= remaining)
-        row = self.measure(run)
+        row = self.measure(run, COPY_LEAD_S)
         wait("the new replicas are in sync",
              lambda: all(it["in_sync"] == REPLICAS for it in self.history.replicas()))
         return row
