@@ -59,7 +59,11 @@ impl Links {
         self.links.retain(|id, _| others.contains(id));
         self.rounds += 1;
         for id in others {
-            let link = self.links.entry(*id).or_default();
+            // A new voter may replace one with the same id, whose absence others still report.
+            let link = self.links.entry(*id).or_insert(Link {
+                down_in: self.rounds - 1,
+                ..Link::default()
+            });
             link.unanswered += 1;
             if link.unanswered > REPORT_CHECKS {
                 link.down_in = self.rounds;
@@ -142,6 +146,18 @@ mod tests {
             let found = [1, 2].map(|id| links.was_just_down(id));
             assert_eq!(found, expected, "round {}", links.rounds);
         }
+    }
+
+    #[test]
+    fn a_voter_that_is_added_again_was_just_down() {
+        let mut links = Links::default();
+        for _ in 0..RETURN_CHECKS {
+            links.start_round(1, &[vec![1, 2]]);
+        }
+        links.start_round(1, &[vec![1]]);
+        links.start_round(1, &[vec![1, 2]]);
+        links.answered(2, None);
+        assert!(links.was_just_down(2));
     }
 
     #[test]
