@@ -39,6 +39,7 @@ use kuorum_protocol::{
 };
 use kuorum_replication::follower::{LogView, TruncationAction};
 use kuorum_replication::history::Source;
+use kuorum_replication::isr::Replicas;
 use kuorum_replication::mirror::{Mirror, MirrorMode, Rejoin};
 use kuorum_replication::{Assignment, Follower, IsrReply, Leader, ReplicationSettings, Waiters};
 use kuorum_storage::salvage::SalvageOutcome;
@@ -427,6 +428,15 @@ impl<D: Dir, T> Partition<D, T> {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.isr_decided(number, reply, now.monotonic);
             // Consumers that wait at a leader that is cut off must be sent elsewhere.
+            fx.replicas_changed |= leader.is_isolated();
+            self.after(step, fx);
+        }
+    }
+
+    /// Tells a leader that this broker can reach neither the active controller nor `brokers`.
+    pub fn on_unreachable(&mut self, brokers: &Replicas, now: Now, fx: &mut Effects<T>) {
+        if let Role::Leader(leader) = &mut self.role {
+            let step = leader.on_unreachable(brokers, now.monotonic);
             fx.replicas_changed |= leader.is_isolated();
             self.after(step, fx);
         }

@@ -87,6 +87,9 @@ pub struct Leader {
     next_lag_check: Monotonic,
     /// Whether, at the last tick, an unanswered proposal kept a lagging follower from being removed.
     is_shrink_blocked: bool,
+    /// The in-sync followers that this broker cannot reach, until they fetch or the controller
+    /// responds.
+    unreachable: Replicas,
     /// Set when this broker needs the controller to confirm that it is still the leader. The
     /// confirmation is obtained when the controller accepts the ISR proposal with this sequence
     /// number, or a later one.
@@ -136,6 +139,7 @@ impl Leader {
             high_watermark,
             next_lag_check: now + settings.replica_lag_time_max / 2,
             is_shrink_blocked: false,
+            unreachable: Replicas::new(),
             to_confirm: None,
             next_confirm: now,
         };
@@ -179,8 +183,8 @@ impl Leader {
     /// stopped fetching and the controller does not respond.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.isr.is_unanswered()
-            && (self.is_shrink_blocked || matches!(self.isr(), Isr::Shrinking { .. }))
+        let has_lagging = self.is_shrink_blocked || matches!(self.isr(), Isr::Shrinking { .. });
+        (has_lagging && self.isr.is_unanswered()) || !self.unreachable.is_empty()
     }
 
     /// Returns the ISR and any pending change.
@@ -314,6 +318,7 @@ impl Leader {
             .get_mut(&broker)
             .ok_or(FetchRefused::NotAReplica)?;
         progress.on_fetch(now, broker_epoch, from, leader_end);
+        self.unreachable.remove(&broker);
         let proposal = self
             .propose_recovered(now)
             .or_else(|| self.propose_to_expand(broker, now))
@@ -421,7 +426,9 @@ impl Leader {
             assignment.leader_epoch, self.leader_epoch,
             "a new leader epoch needs a new Leader"
         );
-        self.isr.on_metadata(assignment);
+        if self.isr.on_metadata(assignment) {
+            self.unreachable.clear();
+        }
         // Apply the replica list from the metadata even if the leader already knows this partition
         // epoch. The leader may have learned the epoch from an `AlterPartition` response, which
         // carries no replica list.
@@ -455,7 +462,19 @@ impl Leader {
         if !changed {
             return Step::default();
         }
+        self.unreachable.clear();
         self.recount(now, None)
+    }
+
+    /// Records that this broker reaches neither the controller nor `brokers`. If one of them could
+    /// replace it, it is isolated until its leadership is confirmed. Without writes no follower
+    /// lags, so nothing else would reveal that.
+    pub fn on_unreachable(&mut self, brokers: &Replicas, now: Monotonic) -> Step {
+        self.unreachable = self.isr().committed() & brokers;
+        if self.unreachable.is_empty() || self.isr().is_pending() {
+            return Step::default();
+        }
+        self.confirm(now).1
     }
 
     /// Starts checking with the controller that this broker is still the leader, by proposing the

@@ -56,6 +56,7 @@ pub struct Membership {
     clock_skew: Mutex<ClockSkew>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
+    heartbeat_failed: AtomicBool,
     /// Whether it is not yet known which replicas are unverified.
     awaits_replicas: AtomicBool,
     wake: Notify,
@@ -83,6 +84,7 @@ impl Membership {
             clock_skew: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
+            heartbeat_failed: AtomicBool::new(false),
             awaits_replicas: AtomicBool::new(false),
             wake: Notify::new(),
         }
@@ -114,6 +116,11 @@ impl Membership {
         if was_unknown || (is_empty && !before.is_empty()) {
             self.wake.notify_one();
         }
+    }
+
+    /// Whether the latest heartbeat failed.
+    pub fn heartbeat_failed(&self) -> bool {
+        self.heartbeat_failed.load(Ordering::Relaxed)
     }
 
     /// Sends the next heartbeat at once.
@@ -451,7 +458,11 @@ impl Lifecycle {
                     .saturating_duration_since(Instant::now())
                     .min(self.heartbeat_interval)
             });
-            match self.controllers.heartbeat(&request, timeout).await {
+            let response = self.controllers.heartbeat(&request, timeout).await;
+            self.membership
+                .heartbeat_failed
+                .store(response.is_err(), Ordering::Relaxed);
+            match response {
                 Ok(reply) => {
                     failing_since = None;
                     if reply.fenced == self.membership.is_unfenced() {

@@ -1,4 +1,4 @@
-//! Finds the brokers that this one cannot reach, for its heartbeats.
+//! Finds the brokers that this one cannot reach, for its heartbeats and the partitions it leads.
 //!
 //! A recent response to a fetch shows that a link works. Other brokers are probed, because one that
 //! has handed over its leaderships is no longer fetched from.
@@ -12,7 +12,8 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
-use kuorum_transport::CallError;
+use kuorum_transport::{CallError, Clock};
+use tokio::task::coop::consume_budget;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::info;
 
@@ -32,6 +33,7 @@ pub(super) struct LinkWatch {
     pub metadata: Arc<MetadataCache>,
     pub membership: Arc<Membership>,
     pub replicas: Arc<ReplicaManager>,
+    pub clock: Clock,
 }
 
 impl LinkWatch {
@@ -59,12 +61,27 @@ impl LinkWatch {
                             probes.push(self.probe(broker.id, broker.epoch));
                         }
                     }
+                    self.notify_leaders(&failures).await;
                 }
                 Ok(()) = applied.changed(), if !failures.is_empty() => {}
             }
             drop_outdated(&mut failures, &self.metadata.image());
             self.membership
                 .set_unreachable(failures.keys().copied().collect());
+        }
+    }
+
+    /// A broker that reaches the active controller would learn of a new leader from the metadata.
+    async fn notify_leaders(&self, failures: &Failures) {
+        if failures.is_empty() || !self.membership.heartbeat_failed() {
+            return;
+        }
+        let brokers = failures.keys().copied().collect();
+        for hosted in self.replicas.all() {
+            let now = self.clock.now();
+            // A locked partition is notified at the next tick.
+            hosted.try_with(|partition, effects| partition.on_unreachable(&brokers, now, effects));
+            consume_budget().await;
         }
     }
 

@@ -259,6 +259,7 @@ impl ReplicaServices {
             metadata: metadata(),
             membership: membership(),
             replicas: manager(),
+            clock: self.clock.clone(),
         };
         let task = stop.clone().run_until_cancelled_owned(links.run());
         supervisor.spawn("link monitor", task.map(drop));

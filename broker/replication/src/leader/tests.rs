@@ -96,6 +96,40 @@ fn accepted(partition_epoch: i32, isr: &[i32]) -> IsrReply {
 }
 
 #[test]
+fn an_idle_leader_is_isolated_while_neither_an_in_sync_follower_nor_the_controller_responds() {
+    type Event = fn(&mut Leader);
+    let rows: [(&str, Event, bool); 5] = [
+        ("nothing", |_| {}, true),
+        ("outsider", |leader| _ = fetch(leader, F3, 10, 4), true),
+        ("follower", |leader| _ = fetch(leader, F2, 10, 4), false),
+        (
+            "response",
+            |leader| _ = leader.isr_decided(1, accepted(1, &[1, 2]), at(4)),
+            false,
+        ),
+        (
+            "metadata",
+            |leader| _ = leader.on_metadata(&assignment(&[1, 2], 2), at(4)),
+            false,
+        ),
+    ];
+    for (name, event, is_isolated) in rows {
+        let mut leader = leader(&[1, 2], 2);
+        let _ = fetch(&mut leader, F2, 10, 1);
+        let _ = leader.on_unreachable(&brokers(&[3]), at(1));
+        assert!(
+            leader.is_idle() && !leader.is_isolated(),
+            "broker 3 is not in sync"
+        );
+        let check = leader.on_unreachable(&brokers(&[2, 3]), at(2)).proposal;
+        assert!(leader.is_isolated());
+        let _ = leader.isr_decided(check.unwrap().number, IsrReply::Unanswered, at(3));
+        event(&mut leader);
+        assert_eq!(leader.is_isolated(), is_isolated, "{name}");
+    }
+}
+
+#[test]
 fn a_leader_that_is_cut_off_during_an_expansion_is_isolated() {
     for (followers_fetch, is_isolated) in [(false, true), (true, false)] {
         let mut leader = leader(&[1, 2], 2);

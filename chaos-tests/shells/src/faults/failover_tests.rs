@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use kuorum_client::{
+    Consumer, DefaultPartitioner, Producer, ProducerConfig, ProducerRecord, StartAt, TopicPartition,
+};
 use tokio::time::{Instant, sleep};
 
 use super::case::Role;
 use super::lab::{BASELINE_AGE, Baseline, Lab};
 use super::setup::{MACHINES, simulate};
-use super::workload::PAYMENTS;
-use crate::cluster::{CLIENT_HOST, Machine, SyncTime};
+use super::workload::{MAX_PAUSE, PAYMENTS, POLL, consumer_config};
+use crate::cluster::{CLIENT_HOST, Machine, SyncTime, bootstrap};
 use crate::firewall::Rule;
 
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +51,61 @@ fn a_failover_is_quick_and_fences_no_live_broker() {
     for row in rows {
         run(&baseline, row).unwrap_or_else(|error| panic!("{row:?}: {error:#}"));
     }
+}
+
+#[test]
+fn a_consumer_leaves_an_isolated_leader_that_takes_no_writes() {
+    let baseline = baseline();
+    // The baseline's own seed would repeat its processes' random ids.
+    for seed in 2..=4 {
+        let baseline = Rc::clone(&baseline);
+        simulate(seed, BASELINE_AGE, async move |cluster| {
+            isolate_an_idle_leader(&Lab::resume(cluster, &baseline).await?).await
+        })
+        .unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
+    }
+}
+
+async fn isolate_an_idle_leader(lab: &Lab) -> Result<()> {
+    lab.workload.stop().await?;
+    let (network, clock) = (Arc::new(lab.cluster.client_network()), lab.cluster.clock());
+    let mut consumer = Consumer::over(network.clone(), clock.clone(), consumer_config()?);
+    consumer.assign([(TopicPartition::new(PAYMENTS, 0), StartAt::End)]);
+    ensure!(consumer.poll(ms(2_000)).await?.is_empty());
+
+    let leader = lab.machine(Role::Leader)?.host();
+    let others = MACHINES.iter().map(|machine| machine.host());
+    let rules = others
+        .flat_map(|other| [(leader.clone(), other.clone()), (other, leader.clone())])
+        .map(|(from, to)| Rule {
+            from,
+            to,
+            port: None,
+        });
+    lab.cluster.firewall.set(rules.collect());
+    let isolated = Instant::now();
+    ensure!(consumer.poll(ms(6_000)).await?.is_empty());
+
+    // A write to the old leader would make its followers lag, which reveals the isolation too.
+    let servers = bootstrap();
+    let servers = Vec::from_iter(
+        servers
+            .split(',')
+            .filter(|server| !server.contains(&leader)),
+    );
+    let config = ProducerConfig::new(&servers.join(","))?;
+    let producer = Producer::over(network, clock, config, Box::new(DefaultPartitioner))?;
+    producer
+        .send(ProducerRecord::new(PAYMENTS, "new"))
+        .await?
+        .await?;
+    while consumer.poll(POLL).await?.is_empty() {
+        ensure!(
+            isolated.elapsed() < MAX_PAUSE,
+            "the consumer stays with the old leader"
+        );
+    }
+    Ok(())
 }
 
 #[cfg(feature = "mutations")]
