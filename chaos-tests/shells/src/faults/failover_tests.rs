@@ -56,7 +56,7 @@ fn a_failover_is_quick_and_fences_no_live_broker() {
 #[test]
 fn a_consumer_leaves_an_isolated_leader_that_takes_no_writes() {
     let baseline = baseline();
-    // The baseline's own seed would repeat its processes' random ids.
+    // Seed 1 built the baseline, so restarted brokers would draw the same random ids again.
     for seed in 2..=4 {
         let baseline = Rc::clone(&baseline);
         simulate(seed, BASELINE_AGE, async move |cluster| {
@@ -86,7 +86,7 @@ async fn isolate_an_idle_leader(lab: &Lab) -> Result<()> {
     let isolated = Instant::now();
     ensure!(consumer.poll(ms(6_000)).await?.is_empty());
 
-    // A write to the old leader would make its followers lag, which reveals the isolation too.
+    // The producer avoids the old leader, which must notice its isolation without any write.
     let servers = bootstrap();
     let servers = Vec::from_iter(
         servers
