@@ -12,8 +12,8 @@ use crate::admin::Admin;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether `code` can be true during or just after `round`.
-fn explains(round: &Round, code: &str) -> bool {
+/// Whether `code`, with the text `sample`, can be true during or just after `round`.
+fn explains(round: &Round, code: &str, sample: &str) -> bool {
     let has_any = |kinds: &[FaultKind]| kinds.iter().any(|kind| round.has(*kind));
     let node_is_away =
         has_any(&[Kill, Freeze, PowerCut, CutLinks, Wipe]) || round.operation == Operation::Roll;
@@ -32,6 +32,8 @@ fn explains(round: &Round, code: &str) -> bool {
         | "BROKERS_NOT_INSPECTED"
         | "ARCHIVE_UNCHECKED"
         | "ARCHIVE_BEHIND" => node_is_away,
+        // A newly active controller moves no replicas until it has heard from enough brokers.
+        "BALANCER_BLOCKED" if node_is_away && sample == "TOO_MANY_BROKERS_OUT" => true,
         "UNDER_MIN_ISR_PARTITIONS"
         | "LEADERLESS_PARTITIONS"
         | "BALANCER_BLOCKED"
@@ -116,7 +118,8 @@ impl HealthWatch {
     pub(super) fn false_reports(&mut self, round: &Round) -> Vec<String> {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let unexplained = (reported.iter())
-            .filter(|(code, _)| !self.previous.contains(*code) && !explains(round, code))
+            .filter(|(code, _)| !self.previous.contains(*code))
+            .filter(|(code, sample)| !explains(round, code, sample))
             .map(|(code, sample)| format!("health reported {code} without a cause: {sample}"))
             .collect();
         self.previous = std::mem::take(&mut *reported).into_keys().collect();
@@ -178,7 +181,24 @@ mod tests {
                 faults: fault.into_iter().collect(),
                 seed: 0,
             };
-            assert_eq!(explains(&round, code), is_explained, "{round}: {code}");
+            assert_eq!(explains(&round, code, ""), is_explained, "{round}: {code}");
+        }
+    }
+
+    #[test]
+    fn a_roll_blocks_the_balancer_only_through_missing_brokers() {
+        for (operation, sample, expected) in [
+            (Operation::Roll, "TOO_MANY_BROKERS_OUT", true),
+            (Operation::Roll, "broker 1: NO_ROOM", false),
+            (Operation::Move, "TOO_MANY_BROKERS_OUT", false),
+        ] {
+            let round = Round {
+                operation,
+                faults: Vec::new(),
+                seed: 0,
+            };
+            let is_explained = explains(&round, "BALANCER_BLOCKED", sample);
+            assert_eq!(is_explained, expected, "{round}: {sample}");
         }
     }
 }
