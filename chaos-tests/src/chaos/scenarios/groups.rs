@@ -140,14 +140,17 @@ impl Bookkeeping<'_> {
     async fn is_complete(&self) -> Result<()> {
         let history = &self.lab.history;
         let is_complete = |entries: &[Entry]| {
-            let mut owners: BTreeMap<i32, usize> = BTreeMap::new();
+            let mut owners: BTreeMap<i32, BTreeSet<&str>> = BTreeMap::new();
             let mut written = BTreeSet::new();
             for entry in entries {
                 match &entry.event {
                     Event::Group {
-                        happened: Membership::Owns { generation, .. },
+                        happened:
+                            Membership::Owns {
+                                generation, member, ..
+                            },
                         ..
-                    } => *owners.entry(*generation).or_default() += 1,
+                    } => drop(owners.entry(*generation).or_default().insert(member)),
                     Event::Wrote {
                         partition,
                         offset: Some(_),
@@ -157,7 +160,7 @@ impl Bookkeeping<'_> {
                 }
             }
             let last = owners.last_key_value();
-            last.is_some_and(|(_, owners)| *owners == self.readers.len())
+            last.is_some_and(|(_, owners)| owners.len() == self.readers.len())
                 && written.len() == PARTITIONS as usize
         };
         self.lab
@@ -245,6 +248,8 @@ impl Bookkeeping<'_> {
     /// Nobody takes its place meanwhile, and it must not take its own sleep for its members'
     /// silence.
     async fn the_coordinator_naps(&mut self) -> Result<()> {
+        // A member that waits in a rebalance cannot expire, so a pause then would prove nothing.
+        self.is_complete().await?;
         let coordinator = Process::Broker(self.coordinator().await?);
         self.lab.faults.pause(coordinator)?;
         tokio::time::sleep(NAP).await;
