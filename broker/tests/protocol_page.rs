@@ -34,6 +34,8 @@ These requests behave in a way that is specific to Kuorum:
   admin client, which makes it refresh its metadata ([why](adr/0027-overload-and-stale-clients.md)).
 - **Metadata** lists the fenced brokers while no other has an address on the client's listener. Given
   an empty list, librdkafka forgets every address.
+- **Metadata, DescribeTopicPartitions, DescribeConfigs** wait up to five seconds for a named topic whose
+  logs the broker is creating. As with Kafka, a broker that has not yet heard of a topic calls it unknown.
 - **Produce** recognises [late retries](exactly-once.md#retries-and-sequences) of an earlier leader's
   batches, beyond a producer's last five.
 - **ListOffsets, Fetch**: if a client that is not a broker sends a replica id, ListOffsets treats it

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use kuorum_metadata::image::{BrokerImage, MetadataImage};
 use kuorum_protocol::Timestamp;
 use tokio::sync::watch;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
+    pending: ArcSwapOption<MetadataImage>,
     offset: watch::Sender<i64>,
     caught_up: watch::Sender<bool>,
     departures: watch::Sender<()>,
@@ -36,6 +37,7 @@ impl MetadataCache {
     pub fn new() -> Self {
         Self {
             image: ArcSwap::from_pointee(MetadataImage::default()),
+            pending: ArcSwapOption::empty(),
             offset: watch::Sender::new(-1),
             caught_up: watch::Sender::new(false),
             departures: watch::Sender::new(()),
@@ -65,6 +67,16 @@ impl MetadataCache {
         self.confirmed_at.store(time.0, Ordering::Release);
     }
 
+    /// Returns the image that the broker is applying to its replicas, and will publish next.
+    pub fn pending(&self) -> Option<Arc<MetadataImage>> {
+        self.pending.load_full()
+    }
+
+    /// Notes that the broker has begun to apply `image`.
+    pub fn set_pending(&self, image: Arc<MetadataImage>) {
+        self.pending.store(Some(image));
+    }
+
     /// Publishes `image`, which is complete up to `offset`.
     pub fn publish(&self, image: Arc<MetadataImage>, offset: i64) {
         let is_in_service = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
@@ -72,6 +84,7 @@ impl MetadataCache {
         let some_left = self.image.load().brokers().any(has_left);
         let lost_credential = image.lost_scram_credential(&self.image.load());
         self.image.store(image);
+        self.pending.store(None);
         if lost_credential {
             self.credential_deletions.send_replace(());
         }

@@ -346,6 +346,7 @@ impl MetadataFollower {
         // image may still name this broker as a leader from before its restart, and a restarted
         // leader must never resume its old leader epoch.
         if self.may_act(progress) {
+            self.cache.set_pending(Arc::clone(&image));
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,
                 None => {

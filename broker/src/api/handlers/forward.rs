@@ -23,8 +23,7 @@ use crate::cluster::ControllerError;
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum timeout of a forwarded request.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the response to a forwarded request waits for this broker's metadata to include the
-/// change.
+/// How long a response waits for this broker's metadata to include a committed change.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clamps a client's `timeout_ms` to the forwarding limits.
@@ -50,7 +49,7 @@ pub async fn command(
 /// `VISIBILITY_TIMEOUT`.
 pub async fn wait_until_shown(cx: &Context, shown: impl Fn(&MetadataImage) -> bool) {
     if !cx.metadata.wait_until(shown, VISIBILITY_TIMEOUT).await {
-        warn!("a forwarded change is not yet visible in this broker's metadata");
+        warn!("a committed change is not yet visible in this broker's metadata");
     }
 }
 

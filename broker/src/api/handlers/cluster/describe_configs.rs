@@ -17,7 +17,7 @@ use kuorum_protocol::messages::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
-use super::view;
+use super::{new_topics, view};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::resource_type;
@@ -32,6 +32,13 @@ pub async fn describe_configs(
     request: DescribeConfigsRequest,
     _version: i16,
 ) -> DescribeConfigsResponse {
+    let topics = request
+        .resources
+        .iter()
+        .filter(|resource| resource.resource_type == resource_type::TOPIC)
+        .map(|resource| resource.resource_name.as_str())
+        .collect();
+    new_topics::wait_until_created(cx, Operation::DescribeConfigs, topics).await;
     let image = cx.metadata.image();
     let this = ThisBroker {
         id: cx.membership.id.0,

@@ -12,7 +12,7 @@ use kuorum_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 
-use super::view;
+use super::{new_topics, view};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
@@ -25,6 +25,8 @@ pub async fn describe_topic_partitions(
     request: DescribeTopicPartitionsRequest,
     _version: i16,
 ) -> DescribeTopicPartitionsResponse {
+    let names = Vec::from_iter(request.topics.iter().map(|topic| topic.name.as_str()));
+    new_topics::wait_until_created(cx, Operation::Describe, names).await;
     let mut denied = Vec::new();
     let is_visible = |name: &str| match request.topics.is_empty() {
         true => cx.may(Operation::Describe, Resource::topic(name)),

@@ -16,7 +16,7 @@ use kuorum_protocol::messages::metadata::{
 use kuorum_protocol::{BrokerId, TopicId};
 use tokio::time::Instant;
 
-use super::view;
+use super::{new_topics, view};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
@@ -37,6 +37,7 @@ pub async fn metadata(
     version: i16,
 ) -> Reply<MetadataResponse> {
     let query = MetadataQuery::read(&request, version);
+    new_topics::wait_until_created(cx, Operation::Describe, query.names().collect()).await;
     let image = cx.metadata.image();
     let mut refused = BTreeMap::new();
     if query.may_create && cx.config.auto_create_topics_enable {

@@ -31,6 +31,7 @@ pub mod acls;
 pub mod authentication;
 pub mod client_quotas;
 
+mod new_topics;
 pub(crate) mod view;
 
 #[cfg(test)]
