@@ -106,6 +106,7 @@ async fn examine(admin: &Admin) -> Vec<Finding> {
     // The checks used the image from before this controller's election, which after a restart may
     // even be empty.
     if !was_active && admin.active.may_decide() {
+        unconfirmed_brokers::wait_for_contact(admin).await;
         return Box::pin(run_checks(admin)).await;
     }
     findings
