@@ -229,18 +229,19 @@ test('a permalink keeps the range, and dragging zooms in', async () => {
 test('every view is accessible and fits a phone, also while a broker is down', async t => {
   const writer = await cluster.load('payments', 100)
   t.after(() => writer.kill('SIGKILL'))
-  const { leader } = await cluster.api('GET', '/topics/payments/partitions/3')
+  // Only telemetry's first replica has the salvaged records, so that broker must keep running.
+  const [salvageBroker] = (await cluster.api('GET', '/topics/telemetry/partitions/0')).replicas
+  const { items } = await cluster.api('GET', '/topics/payments/partitions')
+  const { partition, leader } = items.find(candidate => candidate.leader !== salvageBroker)
+  const partitionPath = `/topics/payments/partitions/${partition}`
   await cluster.control('kill', 'broker', leader)
-  await until(
-    'another broker leads',
-    async () => (await cluster.api('GET', '/topics/payments/partitions/3')).leader !== leader,
-  )
+  await until('another broker leads', async () => (await cluster.api('GET', partitionPath)).leader !== leader)
   for (const [name, route, text] of [
     ['now', '/', /^No: /],
     ['history', '/history', `Broker ${leader} failed at`],
     ['topics', '/topics', '6 under-replicated'],
     ['topic', '/topics/payments', `${leader} offline`],
-    ['partition', '/topics/payments/partitions/3', /^Broker \d has led since \d\d:/],
+    ['partition', partitionPath, /^Broker \d has led since \d\d:/],
     ['records', '/topics/telemetry/records', 'account-3'],
     ['groups', '/groups', 'billing'],
     ['group', '/groups/billing', 'payments-3'],
