@@ -35,6 +35,9 @@ use crate::{OwnListener, Resolver, tls};
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The TLS handshake has its own timeout, because a busy peer needs CPU time to complete it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A 403 response closes its connection only once that is this old. A controller that has lost its
+/// disk refuses dozens of requests a second, and a TLS handshake for each would overload it.
+const FORBIDDEN_RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle time before the first TCP keepalive probe, and the time between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -302,8 +305,10 @@ impl Transport for Pool {
         Box::pin(async move {
             let response = response.await.map_err(classify)?;
             // A node forbids what is meant for another. The connection may have been opened to an
-            // outdated address, so the next request must not reuse it.
+            // outdated address, so it is replaced.
             if response.status() == StatusCode::FORBIDDEN
+                && let Some(OpenedAt(opened_at)) = response.extensions().get()
+                && opened_at.elapsed() >= FORBIDDEN_RECONNECT_INTERVAL
                 && let Some(connection) = &*connection.connection_metadata()
             {
                 connection.poison();
@@ -332,9 +337,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 impl Connection for Box<dyn Socket> {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(OpenedAt(Instant::now()))
     }
 }
+
+/// When a connection was opened. The pool adds this to the extensions of each response.
+#[derive(Clone)]
+struct OpenedAt(Instant);
 
 /// Opens the pool's connections.
 #[derive(Clone)]
@@ -458,14 +467,15 @@ fn detect_dead_peer(stream: &TcpStream) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use axum::Router;
     use axum::routing::{get, post};
+    use axum::{Extension, Router};
     use futures_util::stream;
     use tokio::io::AsyncReadExt;
     use tokio_util::sync::CancellationToken;
 
     use super::*;
     use crate::Clock;
+    use crate::server::Peer;
 
     fn client() -> Client {
         Client::new(Duration::from_secs(10), None)
@@ -498,6 +508,28 @@ mod tests {
         assert_eq!(send(expected.len()).await.unwrap(), expected);
         let too_long = send(expected.len() - 1).await;
         assert!(matches!(too_long, Err(Error::Body(_))), "{too_long:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn forbidden_requests_reconnect_once_per_interval() {
+        // A blocking task keeps tokio from advancing the paused clock while sockets are awaited.
+        let (_running, finished) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || finished.recv());
+        let forbid = async |Extension(peer): Extension<Peer>| {
+            (StatusCode::FORBIDDEN, [("peer", peer.address.to_string())])
+        };
+        let address = serve(Router::new().route("/", get(forbid))).await;
+        let client = client();
+        let mut peers = Vec::new();
+        for _ in 0..3 {
+            for _ in 0..10 {
+                let response = client.get(&address, "/").send().await.unwrap();
+                peers.push(response.headers()["peer"].clone());
+            }
+            tokio::time::advance(FORBIDDEN_RECONNECT_INTERVAL).await;
+        }
+        let requests_per_connection = Vec::from_iter(peers.chunk_by(PartialEq::eq).map(<[_]>::len));
+        assert_eq!(requests_per_connection, [11, 10, 9]);
     }
 
     #[tokio::test]
