@@ -60,6 +60,14 @@ def work():
             "session.timeout.ms": 6000,
         }
     )
+    try:
+        book_until_failure(producer, consumer)
+    finally:
+        # An abandoned consumer keeps sending heartbeats, and blocks the next rebalance for max.poll.interval.ms.
+        consumer.close()
+
+
+def book_until_failure(producer, consumer):
     transfers = []
     # What it has read of partitions that are another's now is the other one's to book.
     consumer.subscribe([FROM], on_assign=assign, on_revoke=lambda *_: transfers.clear())
@@ -73,7 +81,6 @@ def work():
             except KafkaException as refused:
                 print(refused, file=sys.stderr, flush=True)
                 if not refused.args[0].txn_requires_abort():
-                    consumer.close()
                     return
                 producer.abort_transaction(PATIENCE)
                 go_back(consumer)
