@@ -380,7 +380,8 @@ up() {
         echo "$PORT_BASE" >"$CLUSTER_DIR/port_base"
         [ ${#NODES[@]} != 1 ] || touch "$CLUSTER_DIR/single_node"
         [ -z "$HOSTS" ] || printf '%s\n' "$HOSTS" >"$CLUSTER_DIR/hosts"
-        head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c1-22 >"$CLUSTER_DIR/cluster_id"
+        # An id that began with a dash would look like an option.
+        head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c1-22 | sed 's/^-/A/' >"$CLUSTER_DIR/cluster_id"
     fi
     [ "${ARCHIVE:-}" != 0 ] || ! has_archive ||
         die "the cluster in $CLUSTER_DIR keeps its archive, which may have the only copy of old records"

@@ -91,12 +91,15 @@ def found_quorum(source_url: str, settings: Mapping[str, str | None]) -> None:
     cluster.control("down")
     cluster.configure(settings)
     cluster_id = (cluster.DIRECTORY / "cluster_id").read_text().strip()
-    values = {"CLUSTER_ID": cluster_id, "s3://BUCKET/PATH": source_url}
+    values = {
+        "--cluster-id=CLUSTER_ID": f"--cluster-id={cluster_id}",
+        "s3://BUCKET/PATH": source_url,
+    }
     for role, node in (("controller", 1), ("broker", 1), ("broker", 2), ("broker", 3)):
         home, file = cluster.DIRECTORY / f"{role}-{node}", f"/etc/kuorum/{role}.properties"
         shutil.rmtree(home / "data")
         values[file] = str(home / f"{role}.properties")
-        documented(f"kuorum-{role} format --config {file} --cluster-id CLUSTER_ID", values=values)
+        documented(f"kuorum-{role} format --config {file} --cluster-id=CLUSTER_ID", values=values)
     recover = "kuorum-controller recover --config /etc/kuorum/controller.properties --from-archive"
     documented(f"{recover} s3://BUCKET/PATH", values=values)
     cluster.start(controllers="1")
