@@ -35,6 +35,8 @@ const NOT_REPAIRED: &[&str] = &[
     "file/meta.properties/*",
     "file/*.index/flipped/*",
     "file/*.timeindex/flipped/*",
+    "file/*.log.deleted/flipped/*",
+    "file/*.log.deleted/unreadable/*",
     "file/closed.snapshot/flipped/*",
     "file/closed.snapshot/unreadable/*",
     "file/newest.snapshot/flipped/running/*",
