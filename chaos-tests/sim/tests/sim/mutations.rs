@@ -32,6 +32,7 @@ const ROWS: &[Row] = &[
         60,
         &["min-isr-visibility", "replication-quorum-superset"],
     ),
+    (Mutation::NoTruncatingPhase, 60, &["given-up-is-salvaged"]),
     (Mutation::UnknownLogsDeleted, 5, &["no-wedge"]),
     (Mutation::EmptyEpochsStay, 60, &["convergence", "no-wedge"]),
     (
@@ -390,10 +391,7 @@ const OF_SHARES: &[Row] = &[
 
 /// Mutations of redundant rules, which must cause no violation. `HighWatermarkIgnoresElr` matters
 /// only if `min.insync.replicas` changes during a run, which the metadata's property test covers.
-const SPARE: &[Mutation] = &[
-    Mutation::NoTruncatingPhase,
-    Mutation::HighWatermarkIgnoresElr,
-];
+const SPARE: &[Mutation] = &[Mutation::HighWatermarkIgnoresElr];
 
 /// Mutations that seeds rarely expose. A test in `scripted.rs` detects each.
 const TOLD: &[Mutation] = &[
