@@ -35,7 +35,7 @@ use crate::{OwnListener, Resolver, tls};
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The TLS handshake has its own timeout, because a busy peer needs CPU time to complete it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A 403 response closes its connection only once that is this old. A controller that has lost its
+/// The minimum age of a connection that a 403 response closes. A controller that has lost its
 /// disk refuses dozens of requests a second, and a TLS handshake for each would overload it.
 const FORBIDDEN_RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle time before the first TCP keepalive probe, and the time between probes.
