@@ -37,7 +37,8 @@ use super::types::{ControllerId, Entry, LogId, StorageError, StorageIOError, Typ
 use super::write_times::WriteTimes;
 use super::{CORE, Threads};
 
-/// How many bytes of entries one AppendEntries carries at most, unless a single entry is larger.
+/// How many bytes of entries are read at once, and so the most that one AppendEntries carries,
+/// unless a single entry is larger.
 const READ_BUDGET: usize = 256 * 1024;
 /// How many bytes of the newest entries are kept in memory, so that followers and the state machine
 /// do not read the disk.
@@ -858,10 +859,21 @@ impl<D: Dir> RaftLogReader<TypeConfig> for LogStore<D> {
             Bound::Excluded(&index) => index,
             Bound::Unbounded => u64::MAX,
         };
-        // Pass no size limit, because this method must return the whole range.
-        Ok(self
-            .entries(from, until, usize::MAX)
-            .map_err(|e| StorageIOError::read_logs(&e))?)
+        let until = until.min(self.bounds().1);
+        let mut entries = self.limited_get_log_entries(from, until).await?;
+        // After a restart, the range is the whole log since the snapshot. Decoding it at once would
+        // hold this thread and the log's lock, and leave other nodes' requests unanswered.
+        while let Some(next) = entries.last().map(|entry| entry.log_id.index + 1)
+            && next < until
+        {
+            tokio::task::yield_now().await;
+            let more = self.limited_get_log_entries(next, until).await?;
+            if more.is_empty() {
+                break;
+            }
+            entries.extend(more);
+        }
+        Ok(entries)
     }
 
     async fn limited_get_log_entries(

@@ -49,6 +49,10 @@ const EVENT_BYTES: usize = 16 * 1024 * 1024;
 /// stay free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
+/// A restart applies thousands of small batches in one call. The call yields after this many
+/// records, because a task that does not yield can hold up the timers and sockets of its runtime.
+const RECORDS_PER_YIELD: usize = 100;
+
 /// The results of applying the Raft log, such as the metadata image and the event history. The
 /// state machine updates them, and the rest of the process reads them.
 #[derive(Debug)]
@@ -517,7 +521,12 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
         self.supervisor.panic_if_injected(super::MACHINE);
         let mut outcomes = Vec::new();
         let mut news = News::default();
+        let mut records_since_yield = 0;
         for entry in entries {
+            if records_since_yield >= RECORDS_PER_YIELD {
+                records_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
             let offset = entry.log_id.index as i64;
             let previous = self.last_applied.replace(entry.log_id);
             let mut skipped = false;
@@ -527,6 +536,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 }
                 EntryPayload::Normal(batch) => {
+                    records_since_yield += batch.records.len();
                     let (current, decided_under) =
                         (self.image.controller_epoch(), batch.controller_epoch);
                     skipped = match self.parts.push(current, offset, &batch) {

@@ -6,6 +6,7 @@ mod elections;
 mod members;
 mod older_copies;
 mod parts;
+mod replay;
 
 use std::fmt::Debug;
 use std::io;
