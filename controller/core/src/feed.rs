@@ -58,6 +58,9 @@ pub fn lines(
                     let moved = end > next;
                     next = next.max(end);
                     if more && next < quorum.published().applied_end() {
+                        // A fast reader never makes this task wait, so without yielding a few
+                        // feeds would keep the runtime from serving other connections.
+                        tokio::task::yield_now().await;
                         continue;
                     }
                     if moved && !more {

@@ -45,7 +45,7 @@ const RECENT_MS: i64 = 10 * 60 * 1_000;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
-/// A batch with more records than this is applied on a thread of its own, so that Raft's threads
+/// More records or events than this are processed on a thread of their own, so that Raft's threads
 /// stay free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
@@ -101,10 +101,12 @@ pub enum Next {
 struct Recent {
     /// Entries below this offset are not retained.
     from: i64,
-    /// Each entry with its size and the time of its decision.
-    entries: VecDeque<(AppliedEntry, usize, i64)>,
+    entries: VecDeque<RecentEntry>,
     bytes: usize,
 }
+
+/// An entry with its size and the time of its decision.
+type RecentEntry = (AppliedEntry, usize, i64);
 
 impl Recent {
     fn push(&mut self, entry: AppliedEntry, size: usize, now: i64) {
@@ -218,7 +220,7 @@ impl Published {
     pub(crate) fn advance(
         &self,
         image: MetadataImage,
-        entries: Vec<(AppliedEntry, usize)>,
+        entries: Vec<RecentEntry>,
         events: Vec<Event>,
         end: i64,
     ) {
@@ -226,12 +228,23 @@ impl Published {
         // woken by that offset find them.
         self.history.lock().push(events);
         let mut recent = self.recent.lock();
-        let now = self.last_decided_at.load(Ordering::Relaxed);
-        for (entry, size) in entries {
-            recent.push(entry, size, now);
+        for (entry, size, decided_at) in entries {
+            recent.push(entry, size, decided_at);
         }
         self.image.store(Arc::new(image));
         self.applied_end.send_replace(end);
+    }
+
+    /// Adds many events to the history without holding its lock meanwhile. No update is lost,
+    /// because only the state machine changes the history.
+    async fn push_many_events(&self, events: Vec<Event>) {
+        let mut history = self.history.lock().clone();
+        let history = run_blocking(move || {
+            history.push(events);
+            history
+        })
+        .await;
+        *self.history.lock() = history;
     }
 
     /// Remembers `info` as the description of the latest snapshot on disk, unless a snapshot with a
@@ -438,13 +451,7 @@ impl<D: Dir> StateMachine<D> {
             (image, Some((events, delta.features_changed)))
         };
         let (image, applied) = match batch.records.len() > MAX_INLINE_RECORDS {
-            true => match tokio::task::spawn_blocking(work).await {
-                Ok(done) => done,
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is shutting down. Wait forever, because it is about to drop this task
-                // too.
-                Err(_) => std::future::pending().await,
-            },
+            true => run_blocking(work).await,
             false => work(),
         };
         self.image = image;
@@ -461,8 +468,9 @@ impl<D: Dir> StateMachine<D> {
         published
             .records_since_snapshot
             .fetch_add(count, Ordering::Relaxed);
-        let records = Arc::unwrap_or_clone(batch).records;
-        news.entries.push(((offset, records.into()), 256 * count));
+        let batch = Arc::unwrap_or_clone(batch);
+        let entry = (offset, batch.records.into());
+        news.entries.push((entry, 256 * count, batch.decided_at.0));
         // A failover can have more events than the history keeps, so avoid copying them.
         match news.events.is_empty() {
             true => news.events = events,
@@ -476,8 +484,18 @@ impl<D: Dir> StateMachine<D> {
 /// history.
 #[derive(Default)]
 struct News {
-    entries: Vec<(AppliedEntry, usize)>,
+    entries: Vec<RecentEntry>,
     events: Vec<Event>,
+}
+
+/// Runs `work` on a thread of the blocking pool, and propagates its panic.
+async fn run_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down. Wait forever, because it is about to drop this task too.
+        Err(_) => std::future::pending().await,
+    }
 }
 
 /// Reads the snapshot in `dir`, and returns the id of its last entry.
@@ -570,6 +588,10 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
                 }
             }
             outcomes.push(Outcome { offset, skipped });
+        }
+        if news.events.len() > MAX_INLINE_RECORDS {
+            let events = std::mem::take(&mut news.events);
+            self.published.push_many_events(events).await;
         }
         let end = end_of(self.last_applied);
         self.published

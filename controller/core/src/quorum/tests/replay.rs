@@ -1,18 +1,19 @@
-//! Replaying the log after a restart must leave Raft's runtime free for other tasks.
+//! Replaying the log after a restart, and sending it to brokers, must leave the runtimes free.
 //!
-//! A controller that stopped checking its links during a replay kept reporting a voter as
-//! unreachable long after that had started.
+//! After a restart of the whole cluster, the new active controller sent every broker the whole log
+//! without answering link checks meanwhile, and the other controllers deposed it.
 
 use std::future::poll_fn;
 use std::pin::pin;
 
-use kuorum_process::Supervisor;
-use openraft::RaftLogReader;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use futures_util::StreamExt;
+use kuorum_transport::Clock;
+use tokio_util::sync::CancellationToken;
 
-use super::super::state_machine::StateMachine;
-use super::super::types::{Entry, Vote};
-use super::{decision, fresh, open};
+use super::members::Members;
+use super::*;
+use crate::feed;
+use crate::quorum::{Next, QuorumConfig};
 
 /// Returns the future's output, and how often it yielded.
 async fn count_yields<F: Future>(future: F) -> (F::Output, usize) {
@@ -56,13 +57,71 @@ async fn a_long_range_is_read_in_parts() {
     }
 }
 
+/// An activation followed by new topics, `interval_ms` apart. Each entry causes one event.
+fn topics(count: u64, interval_ms: i64) -> impl Iterator<Item = Entry> {
+    let topics = (1..count).map(move |index| {
+        let mut entry = topic(index);
+        if let EntryPayload::Normal(batch) = &mut entry.payload {
+            Arc::make_mut(batch).decided_at = Timestamp(1_000 + index as i64 * interval_ms);
+        }
+        entry
+    });
+    [activation()].into_iter().chain(topics)
+}
+
+fn machine() -> StateMachine<SimDir> {
+    StateMachine::open(fresh(1), Supervisor::new(), 10_000).unwrap()
+}
+
 #[tokio::test]
 async fn many_small_entries_are_applied_in_parts() {
     for (count, expected_yields) in [(100, 0), (1_000, 9)] {
-        let mut machine = StateMachine::open(fresh(1), Supervisor::new(), 10).unwrap();
-        let (outcomes, yields) = count_yields(machine.apply(entries(count))).await;
+        let mut machine = machine();
+        let (outcomes, yields) = count_yields(machine.apply(topics(count, 1))).await;
         assert_eq!(outcomes.unwrap().len() as u64, count);
-        assert_eq!(machine.published().applied_end() as u64, count);
+        assert_eq!(machine.published().image().topic_count() as u64, count - 1);
         assert_eq!(yields, expected_yields, "{count} entries");
     }
+}
+
+#[tokio::test]
+async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
+    let oldest_kept = |machine: &StateMachine<SimDir>| {
+        let published = machine.published();
+        (0..).find(|offset| matches!(published.next(*offset, 1), Next::Entries(..)))
+    };
+    // The time between entries, and the first of 2,500 that a broker can still get.
+    for (interval_ms, expected) in [(1, 0), (60_000, 1_500)] {
+        let (mut running, mut restarted) = (machine(), machine());
+        for entry in topics(2_500, interval_ms) {
+            running.apply([entry]).await.unwrap();
+        }
+        restarted.apply(topics(2_500, interval_ms)).await.unwrap();
+        let found = [&running, &restarted].map(oldest_kept);
+        assert_eq!(found, [Some(expected); 2], "{interval_ms} ms");
+        assert_eq!(told(&restarted).len(), 2_500);
+        assert!(told(&restarted) == told(&running), "{interval_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_yields_while_a_fast_reader_catches_up() {
+    let members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
+    let quorum = members.quorum(members.active(&[1, 2, 3]).await);
+    let from = quorum.published().applied_end();
+    // Each of these entries fills one of the feed's chunks.
+    for _ in 0..3 {
+        let record = MetadataRecord::FeatureLevel {
+            name: "x".to_owned(),
+            level: 0,
+        };
+        let batch = RecordBatch {
+            controller_epoch: quorum.image().controller_epoch(),
+            decided_at: Timestamp::NONE,
+            records: vec![record; 1_024],
+        };
+        assert!(!quorum.propose(batch).await.unwrap().skipped);
+    }
+    let lines = feed::lines(quorum, Clock::seeded(1), from, CancellationToken::new());
+    assert_eq!(count_yields(lines.take(3).count()).await, (3, 2));
 }
