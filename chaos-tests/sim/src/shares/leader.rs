@@ -291,6 +291,7 @@ impl Loaded {
             _ => Isolation::Poll,
         };
         partition.tick(now);
+        partition.fetch_started(member);
         while let Some(from) = partition
             .next_read()
             .filter(|from| *from < log.high_watermark)

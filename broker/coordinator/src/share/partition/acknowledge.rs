@@ -58,6 +58,7 @@ impl SharePartition {
     pub fn session_closed(&mut self, member: &str, now: Now) -> Ticket {
         self.tick(now);
         self.member_limits.remove(member);
+        self.window.resume_keys(member);
         self.lose(
             &self.held_ranges(member),
             Ending::Closed,
@@ -88,11 +89,18 @@ impl SharePartition {
 
     /// Returns when [`Self::tick`] next has something to do.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.window.next_deadline().map(|(at, _)| at)
+        let span = self.window.next_deadline().map(|(at, _)| at);
+        let pause = self.window.keys().next_resume().map(|(at, _)| at);
+        span.into_iter().chain(pause).min()
     }
 
-    /// Ends the locks and backoffs that are due.
+    /// Ends the pauses, locks and backoffs that are due.
     pub fn tick(&mut self, now: Now) {
+        while let Some((at, member)) = self.window.keys().next_resume()
+            && at <= now.monotonic
+        {
+            self.window.resume_keys(&member);
+        }
         while let Some((at, span)) = self.window.next_deadline()
             && at <= now.monotonic
         {
@@ -200,6 +208,9 @@ impl SharePartition {
 
     fn apply(&mut self, member: &str, run: Run, now: Now) {
         let Run { first, last, kind } = run;
+        if kind != Acknowledgement::RENEW {
+            self.pause_repeated_keys(member, first, last, now);
+        }
         match kind {
             Acknowledgement::ACCEPT => self.change(first, last, |_| None),
             // An ordered group acquires only offsets that have a record, so it releases a "gap".

@@ -1,8 +1,9 @@
 //! The key of each unfinished record of an ordered group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use kuorum_protocol::Offset;
+use kuorum_protocol::{Monotonic, Offset};
 
 use super::types::LargestKey;
 
@@ -13,6 +14,14 @@ type KeyHash = [u8; 16];
 pub(super) struct Keys {
     by_offset: BTreeMap<Offset, KeyHash>,
     by_key: BTreeSet<(KeyHash, Offset)>,
+    pauses: BTreeMap<Arc<str>, Pause>,
+}
+
+/// The keys that are not delivered while one member may have a second copy of their last record.
+#[derive(Debug, Default)]
+struct Pause {
+    keys: BTreeSet<KeyHash>,
+    until: Monotonic,
 }
 
 impl Keys {
@@ -59,6 +68,36 @@ impl Keys {
     pub fn successors(&self, offset: Offset) -> impl Iterator<Item = Offset> {
         let key = self.by_offset.get(&offset).into_iter();
         key.flat_map(move |key| self.records_from(*key, offset.plus(1)))
+    }
+
+    /// Pauses the key of the record at `offset` on behalf of `member`.
+    pub fn pause(&mut self, offset: Offset, member: &str, until: Monotonic) {
+        if let Some(key) = self.by_offset.get(&offset) {
+            let pause = self.pauses.entry(member.into()).or_default();
+            pause.keys.insert(*key);
+            pause.until = until;
+        }
+    }
+
+    /// Ends the pause of `member`'s keys, and returns their oldest records.
+    pub fn resume(&mut self, member: &str) -> Vec<Offset> {
+        let pause = self.pauses.remove(member).unwrap_or_default();
+        let keys = pause.keys.into_iter();
+        keys.filter_map(|key| self.records_from(key, Offset::ZERO).next())
+            .collect()
+    }
+
+    pub fn is_paused(&self, offset: Offset) -> bool {
+        self.pauses.values().any(|pause| {
+            let key = self.by_offset.get(&offset);
+            key.is_some_and(|key| pause.keys.contains(key))
+        })
+    }
+
+    /// Returns the pause that ends first, with its member.
+    pub fn next_resume(&self) -> Option<(Monotonic, Arc<str>)> {
+        let (member, pause) = self.pauses.iter().min_by_key(|(_, pause)| pause.until)?;
+        Some((pause.until, Arc::clone(member)))
     }
 
     pub fn largest(&self) -> Option<LargestKey> {

@@ -8,6 +8,7 @@ use kuorum_protocol::{Now, Offset};
 use super::SharePartition;
 use super::span::Span;
 use super::types::{Acquired, Batch, Isolation, Ticket};
+use super::window::ranges_of;
 
 impl SharePartition {
     /// Learns the keys in `batches` until the window is full. They must be the log's consecutive
@@ -106,6 +107,29 @@ impl SharePartition {
             self.delivery_ticket()
         };
         Acquired { ranges, ticket }
+    }
+
+    /// Pauses the keys of acknowledged records that `member` was sent twice under one lock.
+    ///
+    /// Java's consumer can fetch a record in a new session while the application processes the copy
+    /// from the old one. It then acknowledges the first copy and returns the second, which must not
+    /// be processed after the key's next record. An acknowledgement does not name its copy, but the
+    /// consumer fetches again only when it has no records left.
+    pub(super) fn pause_repeated_keys(&mut self, member: &str, from: Offset, to: Offset, now: Now) {
+        let until = now.monotonic + self.settings.lock_duration;
+        let spans = self.window.overlapping(from, to);
+        for (first, last) in
+            ranges_of(spans.filter(|span| span.repeated && span.is_held_by(member)))
+        {
+            self.window
+                .pause_keys(first.max(from), last.min(to), member, until);
+        }
+    }
+
+    /// Resumes the keys that wait for `member`'s next fetch. Returns whether records may have
+    /// become available.
+    pub fn fetch_started(&mut self, member: &str) -> bool {
+        self.window.resume_keys(member)
     }
 
     /// Whether other records wait for `member` to acknowledge. Its fetch must then not wait long,

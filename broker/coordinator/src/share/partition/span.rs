@@ -29,6 +29,8 @@ pub(super) struct Span {
     pub max_poll: Option<u32>,
     /// The member whose lock expired, until the records are delivered again. It may still accept them.
     pub late_holder: Option<Arc<str>>,
+    /// The last delivery went to the member that already had the lock, which may now have two copies.
+    pub repeated: bool,
 }
 
 /// How a delivery ended without an accept or a reject.
@@ -137,6 +139,7 @@ impl Span {
             removed: false,
             max_poll: None,
             late_holder: None,
+            repeated: false,
         }
     }
 
@@ -191,6 +194,7 @@ impl Span {
         }
         self.deliveries = self.deliveries.saturating_add(1);
         self.late_holder = None;
+        self.repeated = self.lock().is_some();
         match ranges.last_mut() {
             Some(range)
                 if range.last.plus(1) == self.first && range.delivery_count == self.deliveries =>

@@ -62,7 +62,7 @@ impl SharePartition {
     /// that health reports.
     pub fn is_idle(&self) -> bool {
         self.writes.ticket() == self.committed()
-            && self.window.next_deadline().is_none()
+            && self.next_deadline().is_none()
             && self.window.letters_due().next().is_none()
             && self.window.blocked_from(Offset::ZERO).next().is_none()
     }

@@ -121,6 +121,7 @@ impl Queue {
 
     /// Reads the log to its end if the partition asks for it, and acquires what is there.
     fn acquire(&mut self, member: &str, max_records: usize) -> Acquired {
+        self.partition.fetch_started(member);
         let mut end = 0_i64;
         let mut parsed = Vec::new();
         for text in self.log.split(' ') {

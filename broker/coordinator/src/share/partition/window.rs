@@ -33,7 +33,7 @@ pub(super) struct Window {
     heads: Heads,
 }
 
-/// The available records that are the oldest of their key.
+/// The available records that are the oldest of their key, unless that is paused.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
     /// Those that may share a poll.
@@ -206,6 +206,22 @@ impl Window {
         }
     }
 
+    /// Keeps the keys of locked records from being delivered, whatever becomes of those records.
+    pub fn pause_keys(&mut self, first: Offset, last: Offset, member: &str, until: Monotonic) {
+        for offset in self.keys.offsets(first, last) {
+            self.keys.pause(offset, member, until);
+        }
+    }
+
+    /// Resumes the keys that were paused for `member`. Returns whether any of them has a record.
+    pub fn resume_keys(&mut self, member: &str) -> bool {
+        let heads = self.keys.resume(member);
+        for &offset in &heads {
+            self.index_head(offset);
+        }
+        !heads.is_empty()
+    }
+
     /// Applies `rule` to the unfinished records from `first` to `last`, and finishes those for
     /// which it returns `None`. The rule must not change a span's offsets.
     pub fn update(
@@ -292,7 +308,7 @@ impl Window {
         self.heads.remove(offset);
         let available = self
             .get(offset)
-            .filter(|span| span.state == State::Available);
+            .filter(|span| span.state == State::Available && !self.keys.is_paused(offset));
         let heads = match available.filter(|_| offset < self.scanned && self.keys.is_head(offset)) {
             Some(span) if self.limit.is_retrying(span) => &mut self.heads.retrying,
             Some(span) if self.limit.is_last_delivery(span) => &mut self.heads.last,

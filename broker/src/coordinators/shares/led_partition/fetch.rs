@@ -126,6 +126,9 @@ impl Subscription {
     pub async fn fetch(&self, fetch: &Fetch<'_>) -> Result<Option<Delivery>, ErrorCode> {
         let partition = &*self.partition;
         partition.checked(self.check).await?;
+        if partition.act(|state, _| state.fetch_started(fetch.member))? {
+            partition.wake();
+        }
         let holder_deadline = fetch.deadline.min(Instant::now() + HOLDER_WAIT);
         let mut first = partition.fetch_queue.try_acquire().ok();
         let mut queued = pin!(partition.fetch_queue.acquire());

@@ -83,6 +83,49 @@ fn only_the_holder_gets_a_record_again_after_losing_its_session() {
 }
 
 #[test]
+fn a_key_waits_until_its_holder_can_have_no_second_copy() {
+    let faults: [fn(&mut Queue); 2] = [Queue::fail_over, |queue| {
+        queue.partition.connection_lost("m", queue.now)
+    }];
+    let endings: [fn(&mut Queue); 3] = [
+        |queue| assert_eq!(queue.fetch("m", 0), ""),
+        |queue| queue.close("m"),
+        |queue| queue.wait(1),
+    ];
+    for (kind, next) in [(ACCEPT, "1"), (RELEASE, "0x3")] {
+        for (fault, ending) in (0..faults.len()).flat_map(|fault| [0, 1, 2].map(|end| (fault, end)))
+        {
+            let row = format!("acknowledgement {kind}, fault {fault}, ending {ending}");
+            let mut queue = Queue::ordered("a", defaults);
+            assert_eq!(queue.fetch("m", 9), "0");
+            faults[fault](&mut queue);
+            assert_eq!(queue.fetch("m", 9), "0x2");
+            queue.ack("m", 0, 0, RENEW);
+            queue.ack("m", 0, 0, kind);
+            queue.partition.connection_lost("m", queue.now);
+            assert!(!queue.partition.is_idle(), "{row}");
+            queue.wait(LOCK_MS - 1);
+            queue.log = "a ab".to_owned();
+            assert_eq!(queue.fetch("n", 9), "2", "{row}");
+            endings[ending](&mut queue);
+            assert_eq!(queue.fetch("n", 9), next, "{row}");
+        }
+    }
+}
+
+#[test]
+fn a_key_does_not_wait_after_a_delivery_under_a_new_lock() {
+    let mut queue = Queue::ordered("aa", defaults);
+    assert_eq!(queue.fetch("m", 9), "0");
+    queue.fail_over();
+    assert_eq!(queue.fetch("m", 9), "0x2");
+    queue.close("m");
+    assert_eq!(queue.fetch("n", 9), "0x3");
+    queue.ack("n", 0, 0, ACCEPT);
+    assert_eq!(queue.fetch("o", 9), "1");
+}
+
+#[test]
 fn a_new_leader_restarts_locks() {
     let mut queue = Queue::ordered("aa", defaults);
     assert_eq!(queue.fetch("m", 9), "0");

@@ -101,6 +101,18 @@ async fn after_a_reload_only_the_holders_next_session_gets_its_record() {
 }
 
 #[tokio::test]
+async fn a_key_continues_when_the_holder_of_a_repeated_record_fetches_again() {
+    let queue = Queue::new("", &[ORDERED]).await;
+    queue.produce(0, "aa");
+    assert_eq!(queue.worker("holder").fetch(&[]).await, [(0, 0, 1)]);
+    let [mut holder, mut other] = ["holder", "other"].map(|id| queue.worker(id));
+    assert_eq!(holder.fetch(&[]).await, [(0, 0, 2)]);
+    assert_eq!(holder.acknowledge(&[(0, 0, ACCEPT)]).await, ErrorCode::None);
+    assert_eq!(other.fetch(&[]).await, NOTHING);
+    assert_eq!(holder.fetch(&[]).await, [(1, 1, 1)]);
+}
+
+#[tokio::test]
 async fn a_blocked_key_is_reported_and_resolved_without_members() {
     let queue = Queue::new("", &[ORDERED]).await;
     queue.produce(0, "aaa");
