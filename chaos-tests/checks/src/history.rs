@@ -192,6 +192,9 @@ pub enum ShareStep {
         worker: Arc<str>,
         key: String,
         offset: i64,
+        /// The client may have fetched this copy before it acknowledged another in its previous poll.
+        #[serde(default)]
+        prefetched: bool,
     },
     /// A worker has processed it, and is about to accept it.
     Accepting,

@@ -151,6 +151,7 @@ fn acknowledgement(id: u64, deliveries: u16) -> &'static str {
 
 impl ClientProcess {
     async fn work(mut self, must_die: Arc<AtomicBool>) -> Result<()> {
+        let mut last_poll = Vec::new();
         loop {
             let mut held = Vec::new();
             for record in self.call("poll m").await?.records {
@@ -160,9 +161,12 @@ impl ClientProcess {
                     worker: self.client.into(),
                     key: record.key,
                     offset: record.offset,
+                    // Only Java acknowledges a record in a later session than the one that fetched it.
+                    prefetched: self.client == "java" && last_poll.contains(&id),
                 };
                 self.note(id, step);
             }
+            last_poll = held.iter().map(|&(id, ..)| id).collect();
             if held.is_empty() {
                 continue;
             }

@@ -18,7 +18,11 @@ fn check(run: &Run<'_>) -> Vec<String> {
             ShareStep::Confirmed => {
                 confirmed.insert(id);
             }
-            ShareStep::Delivered { worker, .. } if confirmed.contains(&id) => {
+            ShareStep::Delivered {
+                worker,
+                prefetched: false,
+                ..
+            } if confirmed.contains(&id) => {
                 wrong.push(format!("{worker} got {id} after it was confirmed"));
             }
             _ => {}

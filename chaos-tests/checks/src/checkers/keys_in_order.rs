@@ -26,6 +26,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
                 worker,
                 key,
                 offset,
+                ..
             } => {
                 let Some((last_id, last)) = latest.insert(key, (id, offset)) else {
                     continue;

@@ -52,15 +52,16 @@ fn polled(reader: &str, offset: i64, leader_epoch: i32, id: u64) -> Entry {
 }
 
 /// Steps of records with one key: `d1` delivers record 1, `a1` accepts it, `c1` confirms that, and
-/// `l1` is its letter.
+/// `l1` is its letter. `p1` delivers a copy that was prefetched.
 fn shared(steps: &str) -> Vec<Entry> {
     let parse = |word: &str| {
         let (kind, id) = word.split_at(1);
         let step = match kind {
-            "d" => ShareStep::Delivered {
+            "d" | "p" => ShareStep::Delivered {
                 worker: "w".into(),
                 key: "k".into(),
                 offset: id.parse().unwrap(),
+                prefetched: kind == "p",
             },
             "a" => ShareStep::Accepting,
             "c" => ShareStep::Confirmed,
@@ -583,6 +584,16 @@ fn each_property_refuses_its_bad_history() {
             "a confirmed record returns",
             shared("d1 a1 c1 d1 d2 a2 d3 a3"),
             &["confirmed-is-final"],
+        ),
+        (
+            "a client returns a copy that it fetched before the confirmation",
+            shared("d1 a1 c1 p1 d2 a2 d3 a3"),
+            &[],
+        ),
+        (
+            "it returns that copy after the key's next record",
+            shared("d1 a1 c1 d2 a2 p1 d3 a3"),
+            &["keys-in-order"],
         ),
         (
             "a committed transfer is missing from the final read",
