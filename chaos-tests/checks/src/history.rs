@@ -192,7 +192,8 @@ pub enum ShareStep {
         worker: Arc<str>,
         key: String,
         offset: i64,
-        /// The client may have fetched this copy before it acknowledged another in its previous poll.
+        /// The previous poll returned this record too, and the client may have fetched both
+        /// copies before it acknowledged the first.
         #[serde(default)]
         prefetched: bool,
     },

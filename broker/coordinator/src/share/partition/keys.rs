@@ -17,7 +17,7 @@ pub(super) struct Keys {
     pauses: BTreeMap<Arc<str>, Pause>,
 }
 
-/// The keys that are not delivered while one member may have a second copy of their last record.
+/// Keys whose records are not delivered, because one member may still have a duplicate to process.
 #[derive(Debug, Default)]
 struct Pause {
     keys: BTreeSet<KeyHash>,
@@ -70,7 +70,7 @@ impl Keys {
         key.flat_map(move |key| self.records_from(*key, offset.plus(1)))
     }
 
-    /// Pauses the key of the record at `offset` on behalf of `member`.
+    /// Pauses the key of the record at `offset`, of which `member` may have a duplicate.
     pub fn pause(&mut self, offset: Offset, member: &str, until: Monotonic) {
         if let Some(key) = self.by_offset.get(&offset) {
             let pause = self.pauses.entry(member.into()).or_default();

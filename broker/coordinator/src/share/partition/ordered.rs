@@ -109,7 +109,7 @@ impl SharePartition {
         Acquired { ranges, ticket }
     }
 
-    /// Pauses the keys of acknowledged records that `member` was sent twice under one lock.
+    /// Pauses the keys of the records that were sent to `member` again while it held their lock.
     ///
     /// Java's consumer can fetch a record in a new session while the application processes the copy
     /// from the old one. It then acknowledges the first copy and returns the second, which must not

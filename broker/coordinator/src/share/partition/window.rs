@@ -33,7 +33,7 @@ pub(super) struct Window {
     heads: Heads,
 }
 
-/// The available records that are the oldest of their key, unless that is paused.
+/// The available records that are the oldest of their key. Paused keys are left out.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
     /// Those that may share a poll.
@@ -206,7 +206,7 @@ impl Window {
         }
     }
 
-    /// Keeps the keys of locked records from being delivered, whatever becomes of those records.
+    /// Pauses the keys of the records from `first` to `last`, even after those are finished.
     pub fn pause_keys(&mut self, first: Offset, last: Offset, member: &str, until: Monotonic) {
         for offset in self.keys.offsets(first, last) {
             self.keys.pause(offset, member, until);
