@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use self::health::HealthWatch;
-use self::schedule::{FaultKind, Round, Schedule};
+use self::schedule::{FaultKind, Operation, Round, Schedule};
 use self::system_tests::SystemTests;
 use super::applications::{self, Applications, exceptions};
 use super::lab::Lab;
@@ -165,7 +165,8 @@ impl Soak<'_> {
         violations.extend(late);
         if round.faults.is_empty() {
             let mut aborts = self.applications.forced_aborts().split_off(earlier_aborts);
-            aborts.retain(|abort| !exceptions::follows_own_abort(abort));
+            let is_roll = round.operation == Operation::Roll;
+            aborts.retain(|abort| exceptions::is_avoidable(abort, is_roll));
             violations.extend(
                 aborts
                     .iter()

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+/// franz-go's error when it cannot connect to look up or to reach the group's coordinator.
+const DIAL_FAILED: &str = "unable to commit transaction offsets: unable to dial";
+
 /// A fatal error with which a client demands a new producer, after an event that did happen. It still
-/// counts as a forced abort, which routine operations must not cause.
+/// counts as a forced abort, which routine operations must not cause, but see [`is_avoidable`].
 #[derive(Debug)]
 pub(super) struct Exception {
     family: &'static str,
@@ -45,7 +48,7 @@ const ALL: &[Exception] = &[
         family: "franz-go",
         version: "1.22",
         min_age: Duration::ZERO,
-        errors: &["unable to commit transaction offsets: unable to dial"],
+        errors: &[DIAL_FAILED],
         reason: "it gives up on unreachable brokers, and no error of a session's End is retriable",
     },
 ];
@@ -79,10 +82,16 @@ pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> 
     }
 }
 
-/// Whether a forced abort is the refusal of a sequence that librdkafka reused, after the application
-/// had aborted an unacknowledged batch.
-pub(crate) fn follows_own_abort(abort: &str) -> bool {
-    abort.starts_with("librdkafka transfers") && abort.contains("UNKNOWN_PRODUCER_ID")
+/// Whether the brokers could have spared the client this forced abort in a round without faults.
+///
+/// librdkafka reuses a sequence after the application has aborted an unacknowledged batch, and that
+/// must be refused. franz-go gives up when two coordinator lookups in a row fail, and it sends them
+/// to stopped brokers too. It does the same while Apache Kafka restarts.
+pub(crate) fn is_avoidable(abort: &str, brokers_were_stopped: bool) -> bool {
+    let reused_sequence =
+        abort.starts_with("librdkafka transfers") && abort.contains("UNKNOWN_PRODUCER_ID");
+    let dial_failed = abort.starts_with("franz-go bookkeeper") && abort.contains(DIAL_FAILED);
+    !(reused_sequence || dial_failed && brokers_were_stopped)
 }
 
 #[cfg(test)]
@@ -99,6 +108,22 @@ mod tests {
         ] {
             let found = find(family, error, Duration::from_secs(seconds));
             assert_eq!(found.is_some(), is_excused, "{family} {error} {seconds}");
+        }
+    }
+
+    #[test]
+    fn a_failed_dial_is_excused_only_for_franz_go_while_brokers_stop() {
+        for (application, error, brokers_were_stopped, expected) in [
+            ("franz-go bookkeeper", DIAL_FAILED, true, false),
+            ("franz-go bookkeeper", DIAL_FAILED, false, true),
+            ("franz-go bookkeeper", "INVALID_TXN_STATE", true, true),
+            ("java bookkeeper", DIAL_FAILED, true, true),
+            ("librdkafka transfers", "UNKNOWN_PRODUCER_ID", false, false),
+            ("java transfers", "UNKNOWN_PRODUCER_ID", false, true),
+        ] {
+            let abort = format!("{application} at 1.0 s: {error}");
+            let found = is_avoidable(&abort, brokers_were_stopped);
+            assert_eq!(found, expected, "{abort} {brokers_were_stopped}");
         }
     }
 }
