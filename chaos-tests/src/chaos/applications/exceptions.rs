@@ -82,7 +82,7 @@ pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> 
     }
 }
 
-/// Whether the brokers could have spared the client this forced abort in a round without faults.
+/// Whether this forced abort fails a round without faults. Two are caused by the clients alone.
 ///
 /// librdkafka reuses a sequence after the application has aborted an unacknowledged batch, and that
 /// must be refused. franz-go gives up when two coordinator lookups in a row fail, and it sends them
