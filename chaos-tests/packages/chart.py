@@ -52,7 +52,9 @@ def defaults(release: Release) -> None:
 
     scale(release)
     release.helm("uninstall", "kuorum", "--wait", "--cascade=foreground")
-    require(not release.pods(), "a pod outlived its release")
+    # Helm does not wait for the replacer's pods (ADR 51), which may still be stopping.
+    for name, pod in release.pods().items():
+        require("deletionTimestamp" in pod["metadata"], f"{name} outlived its release")
     release.install("--set=replacePods=false")
     clients.read_back(release.client)
     print("  installed again without the pod replacer, the nodes start with their records")
