@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::schedule::FaultKind::{self, CutLinks, FlipBit, Freeze, Kill, PowerCut, Wipe};
 use super::schedule::{Operation, Round};
 use crate::admin::Admin;
+use crate::cluster::Process;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -52,6 +53,9 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         "VOTERS_REPLACED" | "NOT_A_VOTER" | "VOTER_JOINING" | "OFFLINE_LOG_DIRECTORIES" => {
             has_any(&[Wipe])
         }
+        // `quorum replace` removes the old voter before it adds the new one.
+        "EVEN_VOTERS" => (round.faults.iter())
+            .any(|fault| fault.kind == Wipe && matches!(fault.targets[0], Process::Controller(_))),
         // An upload reads the log, and commits through the active controller.
         "ARCHIVE_PARTITIONS_FAILING" => node_is_away || has_any(&[FlipBit]),
         "DAMAGED_LOGS" => has_any(&[FlipBit]),
@@ -131,7 +135,16 @@ impl HealthWatch {
 mod tests {
     use super::super::schedule::Fault;
     use super::*;
-    use crate::cluster::Process;
+
+    fn fault(kind: FaultKind, target: Process) -> Fault {
+        Fault {
+            kind,
+            targets: vec![target],
+            delay: Duration::ZERO,
+            duration: Duration::ZERO,
+            seed: 0,
+        }
+    }
 
     #[test]
     fn only_the_rejoining_groups_may_rebalance_often() {
@@ -169,19 +182,29 @@ mod tests {
             (Operation::Move, Some(FlipBit), "LOST_RECORDS", false),
             (Operation::Move, Some(Freeze), "CLOCK_SKEW", false),
         ] {
-            let fault = kind.map(|kind| Fault {
-                kind,
-                targets: vec![Process::Broker(1)],
-                delay: Duration::ZERO,
-                duration: Duration::ZERO,
-                seed: 0,
-            });
+            let fault = kind.map(|kind| fault(kind, Process::Broker(1)));
             let round = Round {
                 operation,
                 faults: fault.into_iter().collect(),
                 seed: 0,
             };
             assert_eq!(explains(&round, code, ""), is_explained, "{round}: {code}");
+        }
+    }
+
+    #[test]
+    fn only_a_wiped_controller_makes_the_voters_even() {
+        for (kind, target, expected) in [
+            (Wipe, Process::Controller(2), true),
+            (Wipe, Process::Broker(2), false),
+            (Kill, Process::Controller(2), false),
+        ] {
+            let round = Round {
+                operation: Operation::Move,
+                faults: vec![fault(kind, target)],
+                seed: 0,
+            };
+            assert_eq!(explains(&round, "EVEN_VOTERS", ""), expected, "{round}");
         }
     }
 
