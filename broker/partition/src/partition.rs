@@ -53,7 +53,7 @@ pub use following::Fetched;
 pub use loading::{Load, LoadError};
 pub use maintenance::Checkpoint;
 pub use mirror::{Opened, SourceFetched};
-pub use produce::Appended;
+pub use produce::{Appended, ProducerHistory};
 pub use read::{FoundOffset, Isolation, OffsetQuery, PlannedRead, ReadOutcome, ReadSpec, Reader};
 pub use refill::Refill;
 pub use remote_read::RemotePart;

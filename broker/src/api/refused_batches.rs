@@ -77,9 +77,12 @@ pub enum Order {
     Overtakes,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Refusal {
-    sequence: Sequence,
+    /// The latest refused batch, if the producer will send it again.
+    retriable: Option<Sequence>,
+    /// Whether a batch has been rejected for good, which leaves a gap that the producer cannot fill.
+    has_rejected: bool,
     /// How often a gap has been answered with a retriable error.
     gaps: u8,
     first_gap: Option<Monotonic>,
@@ -95,34 +98,36 @@ impl RefusedBatches {
     /// Records that `batch` was refused with an error after which its producer retries.
     #[cfg_attr(feature = "mutations", without(RefusedBatchesAreOvertaken => ()))]
     pub fn add(&self, batch: &SequencedBatch<'_>) {
-        self.record(batch, None);
+        self.update(batch, |refusal| refusal.retriable = Some(batch.sequence));
+    }
+
+    /// Records that `batch` was rejected with an error after which its producer does not retry.
+    pub fn reject(&self, batch: &SequencedBatch<'_>) {
+        self.update(batch, |refusal| {
+            (refusal.retriable, refusal.has_rejected) = (None, true);
+        });
     }
 
     /// Records that `batch` has a gap. Returns whether its producer should retry once more.
     #[cfg_attr(feature = "mutations", without(RefusedBatchesAreOvertaken => false))]
     pub fn defer_gap(&self, batch: &SequencedBatch<'_>, now: Monotonic) -> bool {
-        let refusal = self.record(batch, Some(now));
-        let is_recent = |first: Monotonic| now < first + GAP_TIMEOUT;
-        refusal.gaps <= GAP_RETRIES || refusal.first_gap.is_some_and(is_recent)
+        self.update(batch, |refusal| {
+            refusal.retriable = Some(batch.sequence);
+            refusal.gaps = refusal.gaps.saturating_add(1);
+            let is_recent = now < *refusal.first_gap.get_or_insert(now) + GAP_TIMEOUT;
+            !refusal.has_rejected && (refusal.gaps <= GAP_RETRIES || is_recent)
+        })
     }
 
-    fn record(&self, batch: &SequencedBatch<'_>, gap_at: Option<Monotonic>) -> Refusal {
+    fn update<R>(&self, batch: &SequencedBatch<'_>, change: impl FnOnce(&mut Refusal) -> R) -> R {
         let mut refused = self.latest.lock();
         if refused.len() >= MAX_ENTRIES {
             refused.clear();
         }
-        let latest = refused.get(&batch.key());
-        let (gaps, first_gap) = latest.map_or((0, None), |latest| (latest.gaps, latest.first_gap));
-        let refusal = Refusal {
-            sequence: batch.sequence,
-            gaps: gaps.saturating_add(gap_at.is_some().into()),
-            first_gap: first_gap.or(gap_at),
-        };
-        refused.insert(batch.key(), refusal);
-        refusal
+        change(refused.entry(batch.key()).or_default())
     }
 
-    /// Records that `batch` was accepted, or refused for good.
+    /// Records that `batch` was accepted, or that its gap is being reported.
     pub fn remove(&self, batch: &SequencedBatch<'_>) {
         let mut refused = self.latest.lock();
         if !refused.is_empty() {
@@ -136,9 +141,12 @@ impl RefusedBatches {
         if refused.is_empty() {
             return Order::Unrelated;
         }
-        match refused.get(&batch.key()) {
+        match refused
+            .get(&batch.key())
+            .and_then(|latest| latest.retriable)
+        {
             None => Order::Unrelated,
-            Some(latest) if is_after(batch.sequence, latest.sequence) => Order::Overtakes,
+            Some(latest) if is_after(batch.sequence, latest) => Order::Overtakes,
             Some(_) => Order::Retries,
         }
     }
@@ -183,6 +191,18 @@ mod tests {
             });
             assert_eq!(deferred.count(), retries, "{backoff_ms} ms");
         }
+    }
+
+    #[test]
+    fn a_gap_behind_a_rejected_batch_is_not_deferred() {
+        let (refused, now) = (RefusedBatches::default(), Monotonic::default());
+        refused.reject(&batch(0, 0, 1));
+        assert_eq!(refused.order(&batch(0, 0, 2)), Order::Unrelated);
+        refused.add(&batch(0, 0, 2));
+        assert!(!refused.defer_gap(&batch(0, 0, 2), now));
+        assert!(refused.defer_gap(&batch(1, 0, 2), now), "another partition");
+        refused.remove(&batch(0, 0, 1));
+        assert!(refused.defer_gap(&batch(0, 0, 3), now), "after a write");
     }
 
     #[test]

@@ -30,6 +30,17 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
+/// A producer's past in a leader's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProducerHistory {
+    /// The partition has had no other leader, so none can have dropped a batch.
+    NoEarlierLeader,
+    /// The log knows no sequence of the producer, and accepts any.
+    Unknown,
+    /// How many of the producer's remembered batches were appended in this leader's epoch.
+    WroteHere(usize),
+}
+
 impl<D: Dir, T> Partition<D, T> {
     /// Checks whether a produce with these acks may append now.
     ///
@@ -112,23 +123,24 @@ impl<D: Dir, T> Partition<D, T> {
             && self.local_producers().check(batch).is_ok()
     }
 
-    /// Whether this replica leads, and is not the partition's first leader.
-    #[cfg_attr(feature = "mutations", without(NewLeaderReportsGaps => false))]
-    pub fn had_earlier_leader(&self) -> bool {
-        self.leader()
-            .is_some_and(|leader| leader.leader_epoch() > LeaderEpoch(0))
-    }
-
-    /// Whether the producer's last batch was appended before this leader's epoch, so that its next
-    /// one may have been sent to the previous leader and dropped.
-    #[cfg_attr(feature = "mutations", without(NewLeaderReportsGaps => false))]
-    pub fn last_wrote_to_earlier_leader(&self, id: ProducerId) -> bool {
-        let last = self
-            .local_producers()
-            .get(id)
-            .and_then(|it| it.batches.back());
-        last.zip(self.leader())
-            .is_some_and(|(last, leader)| last.last_offset < leader.epoch_start())
+    /// Returns what this leader's log says about batches that the producer may have sent to an
+    /// earlier leader.
+    #[cfg_attr(feature = "mutations", without(
+        NewLeaderReportsGaps => ProducerHistory::NoEarlierLeader
+    ))]
+    pub fn history_of(&self, id: ProducerId) -> ProducerHistory {
+        let leader = self.leader();
+        let Some(leader) = leader.filter(|leader| leader.leader_epoch() > LeaderEpoch(0)) else {
+            return ProducerHistory::NoEarlierLeader;
+        };
+        match self.local_producers().get(id) {
+            Some(producer) if producer.last_sequence().is_some() => {
+                let batches = producer.batches.iter();
+                let here = batches.filter(|batch| batch.last_offset >= leader.epoch_start());
+                ProducerHistory::WroteHere(here.count())
+            }
+            _ => ProducerHistory::Unknown,
+        }
     }
 
     /// Whether flushing this replica's own log is enough to advance the high watermark to `until`.

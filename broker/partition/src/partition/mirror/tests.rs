@@ -437,7 +437,8 @@ fn only_local_batches_count_as_used_sequences() {
     for defers in [true, false] {
         let (mut leader, producer) = (promoted(defers).leader, ProducerId(9999));
         assert!(!leader.it.knows_sequence_of(producer));
-        assert!(!leader.it.last_wrote_to_earlier_leader(producer));
+        let history = leader.it.history_of(producer);
+        assert!(!matches!(history, crate::ProducerHistory::WroteHere(_)));
         leader.append_in_transaction(1, 0).unwrap();
         commit(&mut leader, 0);
         let reused = leader.append_in_transaction(1, 0).unwrap_err();

@@ -4,13 +4,15 @@
 //! replication or a flush overlaps with later requests. A response acknowledges only records that
 //! the log has kept in the leader epoch in which they were appended.
 
+mod append;
+mod ordering;
+mod validation;
 mod verification;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use bytes::Bytes;
+use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
@@ -19,26 +21,22 @@ use kuorum_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use kuorum_protocol::record::{
-    BatchMut, BatchView, Codec, DecompressLimit, InvalidBatch, TimestampType, recompress,
-    validate_within,
-};
+use kuorum_protocol::record::InvalidBatch;
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 use kuorum_replication::acks::Acks;
-use kuorum_storage::AppendError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::leaders::{self, Endpoints, NotServed};
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
-use crate::api::pending_writes;
-use crate::api::refused_batches::{Order, SequencedBatch};
+use crate::api::refused_batches::SequencedBatch;
 use crate::api::reply::Reply;
-use crate::coordinators::verification_interrupted;
 use crate::metrics::slow_writes::WriteTimes;
 use crate::replicas::disk_threads::run_blocking;
+use append::append_one;
 use kuorum_partition::{Appended, LeaderHint, ProduceError, VerificationGuard};
+use validation::{RunOn, Validator};
 
 /// Topics have ids on the wire from this version on.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -49,20 +47,6 @@ const ABORTABLE_ERROR_SINCE: i16 = 11;
 /// From this version on, the leader adds a partition to the transaction on the client's behalf, and
 /// each transaction has its own producer epoch (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 12;
-
-/// The client id that Kafka's own admin tools use. As in Kafka, only a client with this id may
-/// produce to internal topics.
-const ADMIN_CLIENT: &str = "__admin_client";
-
-/// The largest batch that is compressed or decompressed directly on a request thread. Larger ones
-/// are handled where blocking is allowed.
-const MAX_INLINE_BATCH_BYTES: usize = 16 * 1024;
-
-/// The most bytes that one request may decompress directly on a shared request thread.
-const INLINE_DECOMPRESS_BYTES: usize = 1024 * 1024;
-
-/// The most bytes that one Produce request may decompress on a thread that is allowed to block.
-const MAX_DECOMPRESS_BYTES: usize = DecompressLimit::PRODUCED.max_bytes;
 
 /// Upper bound on the request's timeout.
 const MAX_WAIT: Duration = Duration::from_secs(600);
@@ -207,187 +191,6 @@ struct AppendOptions {
     deadline: Monotonic,
 }
 
-/// Where batches are decompressed and compressed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RunOn {
-    /// On a runtime thread that is shared with other requests, and so must not be blocked for long.
-    RequestThread,
-    /// In a context that may block.
-    BlockingThread,
-}
-
-/// Validates a batch, recompresses it if the topic requires, and appends it. If `run_on` is a
-/// shared request thread and the batch would take too long to process there, the batch is not
-/// appended yet. It is appended later, on a thread that may block.
-fn append_one(
-    cx: &Context,
-    image: &MetadataImage,
-    (topic, index): (Allowed<&TopicImage>, PartitionIndex),
-    (records, guard): (Bytes, Option<VerificationGuard>),
-    sequenced: Option<&SequencedBatch<'_>>,
-    options: AppendOptions,
-    (run_on, budget): (RunOn, &mut usize),
-) -> Result<State, PartitionError> {
-    if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
-        return Err(PartitionError::Internal);
-    }
-    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
-    let acks = options.acks.ok_or(PartitionError::Acks)?;
-    let now = cx.clock.now();
-    // First check that the partition accepts writes, so that a broker that is not the leader does
-    // not spend time validating the batch.
-    hosted.admit(acks).map_err(PartitionError::Partition)?;
-    let order = sequenced.map_or(Order::Unrelated, |it| cx.refused_batches.order(it));
-    // The refused batch may have been retried at another leader since.
-    let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
-    if order == Order::Overtakes && !BatchView::parse(&records).is_ok_and(follows) {
-        return Err(PartitionError::Overtakes);
-    }
-    let to_verify = match guard {
-        None => verification::to_verify(cx, &hosted, &records, options),
-        Some(_) => None,
-    };
-    if let Some((guard, producer)) = to_verify {
-        return Ok(State::ToVerify(verification::Unverified {
-            records,
-            guard,
-            producer,
-            topic: Arc::clone(&hosted.topic),
-        }));
-    }
-    let machine_time = cx.clock.machine_now().wall;
-    let limits = cx
-        .topic_limits
-        .of(image, *topic, options.version, now.wall, machine_time);
-    let is_heavy = |batch: &BatchView<'_>, size: usize| {
-        let works = batch.compression() != Codec::None || limits.recompresses(batch).is_some();
-        run_on == RunOn::RequestThread && works && size > MAX_INLINE_BATCH_BYTES
-    };
-    if BatchView::parse(&records).is_ok_and(|batch| is_heavy(&batch, batch.size())) {
-        return Ok(State::ToDo(records, guard));
-    }
-    let (count, is_transactional, mended, recompressed) = {
-        let produced = match validate_within(&records, &limits, budget) {
-            Err(invalid)
-                if run_on == RunOn::RequestThread && invalid.is_decompressed_too_large() =>
-            {
-                return Ok(State::ToDo(records, guard));
-            }
-            produced => produced.map_err(PartitionError::Batch)?,
-        };
-        let batch = produced.batch;
-        if limits.recompresses(&batch).is_some() && is_heavy(&batch, produced.records_size) {
-            return Ok(State::ToDo(records, guard));
-        }
-        let recompressed = recompress(&produced, &limits).map_err(PartitionError::Batch)?;
-        // Correct the batch header's max timestamp if it differs from the highest record timestamp.
-        // A value that is too high would keep retention from deleting the batch.
-        let wrong = limits.timestamp_type == TimestampType::CreateTime
-            && batch.max_timestamp() != produced.max_timestamp;
-        let mended = wrong.then_some(produced.max_timestamp);
-        let is_transactional = batch.is_transactional();
-        (batch.record_count(), is_transactional, mended, recompressed)
-    };
-    let size = records.len();
-    let mut batch = recompressed.unwrap_or_else(|| writable(records));
-    if let Some(timestamp) = mended {
-        BatchMut::parse(&mut batch)
-            .expect("it was validated a moment ago")
-            .set_max_timestamp(timestamp);
-    }
-    let (sender, receiver) = oneshot::channel();
-    let flush_deadline = now.monotonic + pending_writes::MAX_WAIT;
-    let (mut awaits_flush, mut overtakes, mut confirmation) = (false, false, None);
-    let appended = hosted.with(|partition, fx| {
-        // Check again that the partition accepts writes. Its lock was released during validation,
-        // so the leader epoch may have changed.
-        partition.admit(acks)?;
-        let reorderable =
-            sequenced.filter(|_| cx.library.reorders_batches() && partition.had_earlier_leader());
-        // If the old leader dropped the producer's first batch, the log cannot see the gap. The
-        // producer may also just have expired, so its retry is accepted.
-        let may_hide_gap = |batch: &SequencedBatch<'_>| {
-            !batch.is_first()
-                && cx.library.overtakes_first_batch()
-                && partition.had_earlier_leader()
-                && !partition.knows_sequence_of(batch.producer())
-        };
-        if order != Order::Retries && sequenced.is_some_and(may_hide_gap) {
-            overtakes = true;
-            return Err(ProduceError::NotEnoughReplicas);
-        }
-        let appended = partition.append_verified(&mut batch, guard, now, fx);
-        awaits_flush = (appended.as_ref()).is_ok_and(|it| partition.awaits_only_flush(it.until));
-        overtakes = appended.as_ref().is_err_and(ProduceError::is_gap)
-            && sequenced.is_some_and(|batch| match reorderable {
-                Some(_) => cx.refused_batches.defer_gap(batch, now.monotonic),
-                // A binding can hide librdkafka's name, so every client gets one retry.
-                None => {
-                    order != Order::Retries
-                        && partition.last_wrote_to_earlier_leader(batch.producer())
-                }
-            });
-        match (&appended, acks) {
-            (Ok(appended), Acks::Leader) if awaits_flush => {
-                partition.park(appended.until, flush_deadline, sender, fx);
-            }
-            (Ok(appended), Acks::All) => {
-                partition.park(appended.until, options.deadline, sender, fx);
-                if appended.duplicate && is_transactional {
-                    let (sender, receiver) = oneshot::channel();
-                    partition.park_until_confirmed(now, options.deadline, sender, fx);
-                    confirmation = Some(receiver);
-                }
-            }
-            (Err(error), Acks::All | Acks::Leader) if error.is_gap() && !overtakes => {
-                partition.park_until_confirmed(now, options.deadline, sender, fx);
-            }
-            _ => {}
-        }
-        appended
-    });
-    let appended = match appended {
-        Ok(appended) => appended,
-        Err(_) if overtakes => return Err(PartitionError::Overtakes),
-        Err(error) if error.is_gap() && acks != Acks::None => {
-            return Ok(State::AwaitingConfirmation(error, receiver));
-        }
-        // A non-transactional batch from a producer with an open transaction is a client bug, so
-        // the next arm returns its error unchanged.
-        Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
-            let error = verification::error_for_version(verification_interrupted(), options);
-            return Err(PartitionError::Unverified(error));
-        }
-        Err(error) => return Err(PartitionError::Partition(error)),
-    };
-    let count = count.max(0) as u64;
-    cx.metrics.bytes_in.inc_by(size as u64);
-    cx.metrics.messages_in.inc_by(count);
-    hosted.traffic.produced(size, count);
-    let counts = TrafficCounts {
-        records_in: count,
-        bytes_in: size as u64,
-        ..TrafficCounts::default()
-    };
-    cx.metrics
-        .activity
-        .count(&cx.clock, hosted.topic_id, counts);
-    if awaits_flush {
-        cx.pending_writes
-            .add(topic.with(topic.id), index, appended.until);
-    }
-    Ok(match acks {
-        Acks::Leader if awaits_flush => {
-            State::Flushing(appended, receiver, cx.clock.instant(flush_deadline))
-        }
-        Acks::All => match confirmation {
-            Some(confirmation) => State::Repeated(appended, [receiver, confirmation]),
-            None => State::Waiting(appended, receiver),
-        },
-        Acks::None | Acks::Leader => State::Done(Ok(appended)),
-    })
-}
-
 /// Counts a failed write to a partition in the traffic metrics. `topic_id` is `None` if the topic
 /// does not exist or the caller may not write to it.
 fn count_failure(cx: &Context, topic_id: Option<TopicId>) {
@@ -398,13 +201,6 @@ fn count_failure(cx: &Context, topic_id: Option<TopicId>) {
     cx.metrics
         .activity
         .count(&cx.clock, topic_id.unwrap_or(TopicId::ZERO), counts);
-}
-
-/// Makes the batch mutable, copying it only if its buffer is shared.
-fn writable(records: Bytes) -> BytesMut {
-    records
-        .try_into_mut()
-        .unwrap_or_else(|shared| BytesMut::from(&shared[..]))
 }
 
 impl Progress {
@@ -432,10 +228,7 @@ impl Progress {
     /// of thread that `run_on` names.
     fn append(&mut self, cx: &Context, options: AppendOptions, run_on: RunOn) {
         let image = cx.metadata.image();
-        let mut budget = match run_on {
-            RunOn::RequestThread => INLINE_DECOMPRESS_BYTES,
-            RunOn::BlockingThread => MAX_DECOMPRESS_BYTES,
-        };
+        let mut validator = Validator::new(run_on);
         for topic in &mut self.topics {
             let mut states = topic.partitions.iter();
             if !states.any(|(_, state)| matches!(state, State::ToDo(..))) {
@@ -453,9 +246,8 @@ impl Progress {
                 let sequenced = SequencedBatch::of((&topic.name, topic.id, *index), records);
                 let records = (std::mem::take(records), *guard);
                 let appended = found.map_err(PartitionError::NotServed).and_then(|topic| {
-                    let at = (topic, *index);
-                    let limits = (run_on, &mut budget);
-                    append_one(cx, &image, at, records, sequenced.as_ref(), options, limits)
+                    let (at, sequenced) = ((topic, *index), sequenced.as_ref());
+                    append_one(cx, &image, at, records, sequenced, options, &mut validator)
                 });
                 *state = appended.unwrap_or_else(|error| State::Done(Err(error)));
                 state.track_refusal(cx, sequenced);
@@ -541,6 +333,7 @@ impl State {
         match self {
             Self::ToDo(..) | Self::ToVerify(_) => {}
             Self::Done(Err(error)) if error.code().is_retriable() => cx.refused_batches.add(&batch),
+            Self::Done(Err(_)) => cx.refused_batches.reject(&batch),
             _ => cx.refused_batches.remove(&batch),
         }
     }

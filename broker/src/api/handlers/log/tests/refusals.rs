@@ -1,7 +1,7 @@
 //! The batches that a producer has in flight behind one that is refused or dropped.
 
 use ErrorCode::{CorruptMessage, LeaderNotAvailable, NotEnoughReplicas, OutOfOrderSequenceNumber};
-use Step::{Accepted, Closed, Corrupt, Elected, Elsewhere, Library, Refused};
+use Step::{Accepted, Closed, Corrupt, Elected, Elsewhere, Library, Oversized, Refused};
 
 use super::*;
 use crate::api::client_library::ClientLibrary;
@@ -16,6 +16,8 @@ enum Step {
     Closed(i32),
     /// The batch is damaged on its way.
     Corrupt(i32),
+    /// The batch exceeds `max.message.bytes`.
+    Oversized(i32),
     /// The batch is accepted on another connection.
     Elsewhere(i32),
     /// The broker leads in a new epoch.
@@ -34,6 +36,7 @@ async fn run(name: &str, steps: &[Step]) {
             Refused(sequence, code) => (&own, sequence, code),
             Closed(sequence) => (&own, sequence, LeaderNotAvailable),
             Corrupt(sequence) => (&own, sequence, CorruptMessage),
+            Oversized(sequence) => (&own, sequence, ErrorCode::MessageTooLarge),
             Elsewhere(sequence) => (&other, sequence, ErrorCode::None),
             Library(library) => {
                 own.library = library;
@@ -46,9 +49,15 @@ async fn run(name: &str, steps: &[Step]) {
             }
         };
         hosted.with(|partition, _| partition.set_closed(matches!(step, Closed(_)), i64::MAX));
+        let size = if matches!(step, Oversized(_)) {
+            2 << 20
+        } else {
+            1
+        };
+        let value = vec![b'v'; size];
         let mut records = BatchBuilder::new(Codec::None)
             .producer(ProducerId(9), ProducerEpoch(0), Sequence(sequence))
-            .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
+            .push(broker.services.clock.now().wall, None, Some(&value), &[])
             .build()
             .to_vec();
         *records.last_mut().unwrap() ^= u8::from(matches!(step, Corrupt(_)));
@@ -156,7 +165,7 @@ async fn librdkafka_gets_time_to_requeue_what_the_old_leader_dropped() {
     let jump = |sequence| Refused(sequence, OutOfOrderSequenceNumber);
     let retries = [behind(2), behind(3)].repeat(GAP_RETRIES.into());
     let elected = [Accepted(0), Elected];
-    let stories: [(&str, &[&[Step]]); 5] = [
+    let stories: [(&str, &[&[Step]]); 8] = [
         ("late", &[&elected, &retries, &[Accepted(1), Accepted(2)]]),
         (
             "one of two batches",
@@ -168,6 +177,18 @@ async fn librdkafka_gets_time_to_requeue_what_the_old_leader_dropped() {
         ),
         ("it has expired", &[&[Elected, behind(7), Accepted(7)]]),
         ("no earlier leader", &[&[Accepted(7), jump(9)]]),
+        (
+            "a rejected batch",
+            &[&elected, &[Accepted(1), Oversized(2), jump(3)]],
+        ),
+        (
+            "a rejected first batch here",
+            &[&elected, &[Oversized(1), jump(2)]],
+        ),
+        (
+            "more batches than were in flight",
+            &[&elected, &[1, 2, 3, 4, 5].map(Accepted), &[jump(7)]],
+        ),
     ];
     for (name, steps) in stories {
         let library = vec![Library(ClientLibrary::Librdkafka)];

@@ -1,0 +1,208 @@
+//! Appends one partition's batch, and parks its response until the batch may be acknowledged.
+//!
+//! Invariant: the last check, the append and the parking happen under one lock of the partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use kuorum_metadata::rpc::activity::TrafficCounts;
+use kuorum_partition::{Appended, Effects, Partition, ProduceError, VerificationGuard};
+use kuorum_protocol::record::BatchView;
+use kuorum_protocol::{Now, PartitionIndex, TopicId};
+use kuorum_replication::acks::Acks;
+use kuorum_storage::{AnyDir, AppendError};
+use tokio::sync::oneshot;
+
+use super::ordering::{self, BatchFacts, Verdict};
+use super::validation::{ValidBatch, Validated, Validator};
+use super::{AppendOptions, PartitionError, State, verification};
+use crate::api::context::{Allowed, Context};
+use crate::api::handlers::log::leaders;
+use crate::api::pending_writes;
+use crate::api::refused_batches::{Order, SequencedBatch};
+use crate::coordinators::verification_interrupted;
+use crate::replicas::hosted::Hosted;
+
+/// The client id that Kafka's own admin tools use. As in Kafka, only a client with this id may
+/// produce to internal topics.
+const ADMIN_CLIENT: &str = "__admin_client";
+
+/// Checks a batch and appends it. A batch that must first be verified, or validated on a thread
+/// that may block, is returned in its state instead.
+pub(super) fn append_one(
+    cx: &Context,
+    image: &MetadataImage,
+    (topic, index): (Allowed<&TopicImage>, PartitionIndex),
+    (records, guard): (Bytes, Option<VerificationGuard>),
+    sequenced: Option<&SequencedBatch<'_>>,
+    options: AppendOptions,
+    validator: &mut Validator,
+) -> Result<State, PartitionError> {
+    if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
+        return Err(PartitionError::Internal);
+    }
+    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
+    let acks = options.acks.ok_or(PartitionError::Acks)?;
+    let now = cx.clock.now();
+    // First check that the partition accepts writes, so that a broker that is not the leader does
+    // not spend time validating the batch.
+    hosted.admit(acks).map_err(PartitionError::Partition)?;
+    let order = sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch));
+    // The refused batch may have been retried at another leader since.
+    let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
+    if order == Order::Overtakes && !BatchView::parse(&records).is_ok_and(follows) {
+        return Err(PartitionError::Overtakes);
+    }
+    if guard.is_none()
+        && let Some((guard, producer)) = verification::to_verify(cx, &hosted, &records, options)
+    {
+        return Ok(State::ToVerify(verification::Unverified {
+            records,
+            guard,
+            producer,
+            topic: Arc::clone(&hosted.topic),
+        }));
+    }
+    let machine_time = cx.clock.machine_now().wall;
+    let limits = cx
+        .topic_limits
+        .of(image, *topic, options.version, now.wall, machine_time);
+    let validated = validator.validate(records, &limits);
+    let mut batch = match validated.map_err(PartitionError::Batch)? {
+        Validated::Ready(batch) => batch,
+        Validated::TooHeavy(records) => return Ok(State::ToDo(records, guard)),
+    };
+    let append = Append {
+        cx,
+        topic: topic.with(topic.id),
+        index,
+        acks,
+        options,
+        now,
+        guard,
+        sequenced,
+        order,
+    };
+    let state = hosted.with(|partition, fx| append.run(partition, &mut batch, fx))?;
+    if !matches!(state, State::AwaitingConfirmation(..)) {
+        count_traffic(cx, &hosted, &batch);
+    }
+    Ok(state)
+}
+
+/// The part of an append that runs under the partition's lock.
+struct Append<'a> {
+    cx: &'a Context,
+    topic: Allowed<TopicId>,
+    index: PartitionIndex,
+    acks: Acks,
+    options: AppendOptions,
+    now: Now,
+    guard: Option<VerificationGuard>,
+    sequenced: Option<&'a SequencedBatch<'a>>,
+    order: Order,
+}
+
+impl Append<'_> {
+    fn run(
+        &self,
+        partition: &mut Partition<AnyDir>,
+        batch: &mut ValidBatch,
+        fx: &mut Effects,
+    ) -> Result<State, PartitionError> {
+        // Check again that the partition accepts writes. Its lock was released during validation,
+        // so the leader epoch may have changed.
+        (partition.admit(self.acks)).map_err(PartitionError::Partition)?;
+        let verdict = self.sequenced.map_or(Verdict::ReportGap, |sequenced| {
+            ordering::decide(BatchFacts {
+                library: self.cx.library,
+                order: self.order,
+                is_first: sequenced.is_first(),
+                history: partition.history_of(sequenced.producer()),
+            })
+        });
+        if verdict == Verdict::Refuse {
+            return Err(PartitionError::Overtakes);
+        }
+        match partition.append_verified(&mut batch.bytes, self.guard, self.now, fx) {
+            Ok(appended) => Ok(self.park(partition, appended, batch.is_transactional, fx)),
+            Err(error) if error.is_gap() && self.refuses_gap(verdict) => {
+                Err(PartitionError::Overtakes)
+            }
+            Err(error) if error.is_gap() && self.acks != Acks::None => {
+                let (sender, confirmed) = oneshot::channel();
+                partition.park_until_confirmed(self.now, self.options.deadline, sender, fx);
+                Ok(State::AwaitingConfirmation(error, confirmed))
+            }
+            // A non-transactional batch from a producer with an open transaction is a client bug,
+            // so the next arm returns its error unchanged.
+            Err(ProduceError::Refused(AppendError::InvalidTransactionState))
+                if batch.is_transactional =>
+            {
+                let error = verification_interrupted();
+                let error = verification::error_for_version(error, self.options);
+                Err(PartitionError::Unverified(error))
+            }
+            Err(error) => Err(PartitionError::Partition(error)),
+        }
+    }
+
+    /// Whether a gap gets a retriable error this time.
+    fn refuses_gap(&self, verdict: Verdict) -> bool {
+        match (verdict, self.sequenced) {
+            (Verdict::DeferGap, Some(batch)) => {
+                self.cx.refused_batches.defer_gap(batch, self.now.monotonic)
+            }
+            _ => verdict == Verdict::RefuseGap,
+        }
+    }
+
+    /// Registers whatever the response to an appended batch must wait for.
+    fn park(
+        &self,
+        partition: &mut Partition<AnyDir>,
+        appended: Appended,
+        is_transactional: bool,
+        fx: &mut Effects,
+    ) -> State {
+        let awaits_flush = partition.awaits_only_flush(appended.until);
+        if awaits_flush {
+            (self.cx.pending_writes).add(self.topic, self.index, appended.until);
+        }
+        match self.acks {
+            Acks::All => {
+                let (sender, replicated) = oneshot::channel();
+                partition.park(appended.until, self.options.deadline, sender, fx);
+                if !(appended.duplicate && is_transactional) {
+                    return State::Waiting(appended, replicated);
+                }
+                let (sender, confirmed) = oneshot::channel();
+                partition.park_until_confirmed(self.now, self.options.deadline, sender, fx);
+                State::Repeated(appended, [replicated, confirmed])
+            }
+            Acks::Leader if awaits_flush => {
+                let deadline = self.now.monotonic + pending_writes::MAX_WAIT;
+                let (sender, flushed) = oneshot::channel();
+                partition.park(appended.until, deadline, sender, fx);
+                State::Flushing(appended, flushed, self.cx.clock.instant(deadline))
+            }
+            Acks::None | Acks::Leader => State::Done(Ok(appended)),
+        }
+    }
+}
+
+fn count_traffic(cx: &Context, hosted: &Hosted, batch: &ValidBatch) {
+    let (size, count) = (batch.received_size, batch.record_count);
+    cx.metrics.bytes_in.inc_by(size as u64);
+    cx.metrics.messages_in.inc_by(count);
+    hosted.traffic.produced(size, count);
+    let counts = TrafficCounts {
+        records_in: count,
+        bytes_in: size as u64,
+        ..TrafficCounts::default()
+    };
+    cx.metrics
+        .activity
+        .count(&cx.clock, hosted.topic_id, counts);
+}
