@@ -19,6 +19,7 @@ use kuorum_transport::Instant;
 use crate::api::client_library::ClientLibrary;
 use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Meter, Pause};
+use crate::api::redirects::Redirects;
 use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
@@ -54,6 +55,8 @@ pub struct Context {
     pub pending_writes: Arc<PendingWrites>,
     /// The batches that were refused on this connection and that their producers will retry.
     pub refused_batches: Arc<RefusedBatches>,
+    /// When a fetch on this connection was last sent to look for another leader.
+    pub redirects: Arc<Redirects>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,
     /// Counts the errors of a client's connection.
@@ -83,6 +86,7 @@ impl Context {
             connection: 0,
             pending_writes: Arc::default(),
             refused_batches: Arc::default(),
+            redirects: Arc::default(),
             meter: None,
             usage: None,
         }

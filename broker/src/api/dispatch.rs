@@ -30,6 +30,7 @@ use crate::api::identity::is_node_client_id;
 use crate::api::offset_senders::{OffsetSender, Silences, silence_of};
 use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Pause, timed};
+use crate::api::redirects::Redirects;
 use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::BrokerServices;
 use crate::metrics::CLOSED;
@@ -58,6 +59,7 @@ pub struct Session {
     connection: u64,
     pending_writes: Arc<PendingWrites>,
     refused_batches: Arc<RefusedBatches>,
+    redirects: Arc<Redirects>,
     pause: Pause,
     client_id: Option<Arc<str>>,
     library: ClientLibrary,
@@ -103,6 +105,7 @@ impl Dispatch {
         cx.usage = (!session.is_node).then(|| Arc::clone(&session.listed.usage));
         cx.pending_writes = Arc::clone(&session.pending_writes);
         cx.refused_batches = Arc::clone(&session.refused_batches);
+        cx.redirects = Arc::clone(&session.redirects);
         cx
     }
 
@@ -259,6 +262,7 @@ impl Service for Dispatch {
             connection: peer.number,
             pending_writes: Arc::default(),
             refused_batches: Arc::default(),
+            redirects: Arc::default(),
             pause: Pause::default(),
             client_id: None,
             library: ClientLibrary::Other,

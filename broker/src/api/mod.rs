@@ -15,6 +15,7 @@ pub mod mirrored_names;
 pub mod offset_senders;
 pub mod pending_writes;
 pub mod quotas;
+pub mod redirects;
 pub mod refused_batches;
 pub mod reply;
 pub mod services;

@@ -12,7 +12,7 @@ use kuorum_replication::leader::{FetchRefused, FollowerFetch};
 use kuorum_replication::pacing::{CatchUp, Share};
 use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, UnvalidatedRead};
 
-use super::{Effects, LeaderHint, Partition, ReadError, RemotePart, Role};
+use super::{Effects, Partition, ReadError, RemotePart, Role};
 
 /// Which records a consumer may see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,6 +95,9 @@ pub struct ReadOutcome {
     pub catch_up: Option<CatchUp>,
     /// The consumer should read from this follower instead. `records` is empty then.
     pub read_replica: Option<BrokerId>,
+    /// The consumer has read all available records, and this leader is cut off from the cluster.
+    /// Newer records may be on another leader, which the consumer looks for only after an error.
+    pub is_cut_off: bool,
 }
 
 impl ReadOutcome {
@@ -260,16 +263,9 @@ impl<D: Dir, T> Partition<D, T> {
             }
         };
         if spec.from >= until {
-            // The consumer has read all available records, and a leader that is cut off from the
-            // cluster will get no new ones. Return `NotLeader`, so that the consumer refreshes its
-            // metadata and finds the new leader.
-            if is_cut_off && matches!(spec.reader, Reader::Consumer { .. }) {
-                return Err(ReadError::NotLeader(LeaderHint {
-                    leader: None,
-                    leader_epoch,
-                }));
-            }
-            return Ok(planned(self.read_outcome(spec.reader, until, None), None));
+            let mut outcome = self.read_outcome(spec.reader, until, None);
+            outcome.is_cut_off = is_cut_off && matches!(spec.reader, Reader::Consumer { .. });
+            return Ok(planned(outcome, None));
         }
         let (log, from, most) = (&self.log, spec.from, spec.max_bytes);
         let plan = match spec.reader {
@@ -634,6 +630,7 @@ impl<D: Dir, T> Partition<D, T> {
             diverging,
             aborted: Vec::new(),
             read_replica: None,
+            is_cut_off: false,
             catch_up: None,
             is_in_sync: match reader {
                 Reader::Replica { broker, .. } => self.known.isr.contains(&broker),

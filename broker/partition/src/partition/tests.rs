@@ -733,11 +733,11 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     );
 }
 
-/// A leader that cannot reach the controllers returns NOT_LEADER_OR_FOLLOWER to consumers that have
-/// read everything. Another broker may lead by now, and without the error they might never refresh
+/// Another broker may lead by now, and consumers that have read everything might never refresh
 /// their metadata.
 #[test]
-fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
+fn an_isolated_leader_marks_the_reads_of_consumers_that_have_caught_up() {
+    let is_cut_off = |leader: &mut Replica, from| leader.read(consume(from)).unwrap().is_cut_off;
     let mut leader = Replica::new(1, terms(1));
     leader.lead(5, 1, &[1, 2]);
     leader.append(4).unwrap();
@@ -746,16 +746,11 @@ fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
     leader.append(4).unwrap();
     leader.seconds += 60;
     leader.step(|it, now, fx| it.tick(now, fx));
-    assert_eq!(
-        leader.code(consume(4)),
-        None,
-        "the confirmation is in flight"
-    );
+    assert!(!is_cut_off(&mut leader, 4), "the confirmation is in flight");
     let pending = leader.proposals[0].number;
     leader.step(|it, now, fx| it.isr_decided(pending, IsrReply::Unanswered, now, fx));
-    let elsewhere = Some(ErrorCode::NotLeaderOrFollower);
-    assert_eq!(leader.code(consume(4)), elsewhere);
-    assert_eq!(leader.code(consume(0)), None, "what it has it gives");
+    assert!(is_cut_off(&mut leader, 4));
+    assert!(!is_cut_off(&mut leader, 0), "there are records to read");
     leader.fetch_as(2, 4).unwrap();
     let accepted = IsrReply::Accepted {
         leader_epoch: LeaderEpoch(5),
@@ -764,7 +759,7 @@ fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
         elr: BTreeSet::new(),
     };
     leader.step(|it, now, fx| it.isr_decided(pending, accepted, now, fx));
-    assert_eq!(leader.code(consume(8)), None, "it leads after all");
+    assert!(!is_cut_off(&mut leader, 8), "it leads after all");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of Produce, Fetch and the offset APIs, against real partitions of one broker.
 
 mod consumer_sessions;
+mod cut_off;
 mod follower_sessions;
 mod gaps;
 mod refusals;

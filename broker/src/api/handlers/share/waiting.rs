@@ -94,6 +94,7 @@ pub(super) async fn acquire(
             .min(cx.config.fetch_max())
             .min(quota.unwrap_or(usize::MAX)),
         grant: &grant,
+        may_redirect: cx.redirects.begin_fetch(began),
         taken_records: 0.into(),
         taken_bytes: 0.into(),
         is_exclusive: false.into(),
@@ -106,6 +107,9 @@ pub(super) async fn acquire(
     let mut commits = Vec::new();
     let deadline = (began + wait).max(Instant::now() + READ_WAIT);
     for (key, fetched) in fetch_all(member, session, &fetch, &readable, deadline).await {
+        if matches!(fetched, Err(ErrorCode::NotLeaderOrFollower)) {
+            cx.redirects.record(Instant::now());
+        }
         match fetched {
             Ok(Some((partition, mut delivery))) if !delivery.records.is_empty() => {
                 let mut memory = cx.fetch_memory.take(0);

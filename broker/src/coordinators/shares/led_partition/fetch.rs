@@ -44,6 +44,8 @@ pub struct Fetch<'a> {
     pub max_bytes: usize,
     /// Returns how many of the wanted bytes the broker has memory for.
     pub grant: &'a (dyn Fn(usize) -> usize + Sync),
+    /// Whether a leader that is cut off may send this member to look for another.
+    pub may_redirect: bool,
     pub taken_records: AtomicUsize,
     pub taken_bytes: AtomicUsize,
     /// Set once the response has a record in its last delivery, and must get no other.
@@ -231,7 +233,7 @@ impl LedPartition {
                         .note(&self.key, DeliveryFailure::Log);
                     return Err(error);
                 }
-                Ok(None) if log.is_isolated => return Err(STALE),
+                Ok(None) if log.is_isolated && fetch.may_redirect => return Err(STALE),
                 delivery => return delivery,
             }
         }

@@ -217,6 +217,9 @@ impl World {
                     (it.leader_hint().leader_epoch, it.read(spec, now, fx))
                 });
                 let (answered_under, result) = match answer {
+                    Some((epoch, Ok(outcome))) if outcome.is_cut_off => {
+                        (epoch, Err((ErrorCode::NotLeaderOrFollower, None)))
+                    }
                     Some((epoch, Ok(outcome))) => {
                         let read = Read {
                             records: outcome.records,

@@ -22,9 +22,12 @@ use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::api::fetch_session::{FetchSummary, PendingFetch, SentOffsets, TopicKey, Wanted};
 use crate::api::handlers::log::leaders::{self, NotServed};
+use crate::api::redirects::REDIRECT_INTERVAL;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::parked_fetch::{Interest, ParkedFetch};
-use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
+use kuorum_partition::{
+    LeaderHint, Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader,
+};
 
 /// How long to retry a follower's fetch that names a partition or leader epoch unknown to this
 /// broker. The follower may have received the new metadata first.
@@ -105,6 +108,8 @@ pub(super) struct Reading<'a> {
     pub(super) limits: Limits,
     pub(super) parked: Arc<ParkedFetch>,
     began: Instant,
+    /// Whether a leader that is cut off may send this consumer to look for another.
+    may_redirect: bool,
     /// Cancelled when the same fetcher sends a newer fetch.
     newer_fetch: Option<CancellationToken>,
 }
@@ -123,12 +128,14 @@ impl<'a> Reading<'a> {
             Reader::Consumer { .. } => None,
         };
         parked.request_began();
+        let began = Instant::now();
         Self {
             cx,
             requester,
             limits,
             parked,
-            began: Instant::now(),
+            began,
+            may_redirect: cx.redirects.begin_fetch(began),
             newer_fetch,
         }
     }
@@ -191,6 +198,10 @@ impl<'a> Reading<'a> {
         let mut deadline = self.began + self.limits.max_wait;
         if (reads.iter()).any(|read| matches!(read, Read::Found(it) if requester.stalls_on(it))) {
             deadline += EMPTY_BATCH_DELAY;
+        }
+        // End a long wait early, so that the consumer's next fetch can be redirected.
+        if (reads.iter()).any(|read| matches!(read, Read::Found(outcome) if outcome.is_cut_off)) {
+            deadline = deadline.min(self.began + REDIRECT_INTERVAL);
         }
         let wait_until = (now < deadline && !is_enough && !is_urgent).then(|| {
             let second_look = reads.iter().any(is_early).then_some(RECHECK_INTERVAL);
@@ -367,6 +378,13 @@ fn read_one(
                 false => spec,
             };
             let mut planned = partition.plan_read(spec, now, fx)?;
+            if planned.outcome.is_cut_off && reading.may_redirect {
+                cx.redirects.record(Instant::now());
+                return Err(ReadError::NotLeader(LeaderHint {
+                    leader: None,
+                    ..partition.leader_hint()
+                }));
+            }
             if cx.config.follower_reads
                 && !is_near
                 && planned.outcome.diverging.is_none()
@@ -487,7 +505,9 @@ impl Read {
     /// Whether there is nothing to read until the partition changes.
     pub(super) fn is_nothing(&self, wanted: &Wanted) -> bool {
         match self {
-            Self::Found(outcome) => outcome.size() == 0 && !self.is_cut_short(wanted),
+            Self::Found(outcome) => {
+                outcome.size() == 0 && !outcome.is_cut_off && !self.is_cut_short(wanted)
+            }
             Self::Failed(_) => false,
         }
     }

@@ -1,0 +1,70 @@
+//! Limits how often a leader that is cut off from the cluster sends a consumer to look for another.
+//!
+//! The leader may not have been replaced. Then clients return at once after each error, and those
+//! that stop at the end of a partition never see that end. So between two errors, a connection gets
+//! ordinary responses.
+
+use std::mem::take;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The least time between two redirects on one connection. It is well above librdkafka's
+/// `fetch.error.backoff.ms`, so that a redirected partition is fetched again in between.
+pub const REDIRECT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The redirects of one connection.
+#[derive(Debug, Default)]
+pub struct Redirects(Mutex<Latest>);
+
+#[derive(Debug, Default)]
+struct Latest {
+    at: Option<Instant>,
+    /// Whether no fetch has begun since.
+    is_previous_fetch: bool,
+}
+
+impl Redirects {
+    /// Must be called once for each fetch. Returns whether that fetch may be redirected.
+    pub fn begin_fetch(&self, now: Instant) -> bool {
+        let mut latest = self.0.lock();
+        !take(&mut latest.is_previous_fetch)
+            && latest.at.is_none_or(|at| now >= at + REDIRECT_INTERVAL)
+    }
+
+    /// Records that the current fetch is being redirected.
+    pub fn record(&self, now: Instant) {
+        *self.0.lock() = Latest {
+            at: Some(now),
+            is_previous_fetch: true,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each row has the milliseconds at which fetches begin, and those of the redirected ones.
+    #[test]
+    fn redirects_are_spaced_and_never_consecutive() {
+        let rows: [(&[u64], &[u64]); 3] = [
+            (&[0, 1, 500, 1_999, 2_000, 2_001], &[0, 2_000]),
+            (&[0, 5_000, 10_000, 15_000], &[0, 10_000]),
+            (&[0, 1, 60_000], &[0, 60_000]),
+        ];
+        for (fetches, expected) in rows {
+            let (redirects, start) = (Redirects::default(), Instant::now());
+            let mut redirected = Vec::new();
+            for &millis in fetches {
+                let now = start + Duration::from_millis(millis);
+                if redirects.begin_fetch(now) {
+                    redirects.record(now);
+                    redirected.push(millis);
+                }
+            }
+            assert_eq!(redirected, expected);
+        }
+    }
+}
