@@ -45,3 +45,69 @@ impl ClientLibrary {
         matches!(self, Self::Librdkafka | Self::Java)
     }
 }
+
+/// Whether the client may be a librdkafka that waits for a dead group coordinator, as 2.10 and later
+/// do (docs/adr/0019-a-silent-client-is-woken.md). An unknown version counts as one of those.
+pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
+    // Releases before 1.3 send no version, so a lower number is the version of something else.
+    let unaffected = (1, 3)..(2, 10);
+    ClientLibrary::of(client) == ClientLibrary::Librdkafka
+        && !librdkafka_version(client).is_some_and(|version| unaffected.contains(&version))
+}
+
+/// Returns librdkafka's major and minor version, unless a binding has replaced it with its own.
+fn librdkafka_version(client: &ApiVersionsRequest) -> Option<(u32, u32)> {
+    let (name, version) = (
+        &client.client_software_name,
+        &client.client_software_version,
+    );
+    let version = match version.rsplit_once("rdkafka-") {
+        Some((_, version)) => version,
+        None if name == "librdkafka" || name == "confluent-kafka-go" => version,
+        None => return None,
+    };
+    let mut numbers = version.trim_start_matches('v').split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_librdkafka_that_is_known_to_be_older_than_2_10_is_spared() {
+        for (name, version, may_wait) in [
+            ("librdkafka", "2.0.2", false),
+            ("librdkafka", "1.9.2-RC2", false),
+            ("librdkafka", "2.8.0", false),
+            ("librdkafka", "2.10.0", true),
+            ("librdkafka", "3.0.0", true),
+            ("librdkafka", "v0.1", true),
+            ("librdkafka", "", true),
+            ("confluent-kafka-python", "2.0.2-rdkafka-2.0.2", false),
+            ("confluent-kafka-python", "2.8.0-rdkafka-2.10.1", true),
+            ("confluent-kafka-go", "2.3.0", false),
+            ("confluent-kafka-dotnet", "2.3.0", true),
+            (
+                "confluent-kafka-javascript",
+                "1.4.0-librdkafka-2.10.1",
+                true,
+            ),
+            (
+                "karafka",
+                "v2.4.0-rdkafka-ruby-v0.15.1-librdkafka-v2.3.0",
+                false,
+            ),
+            ("karafka", "v2.4.0-rdkafka-ruby-v0.15.1", true),
+            ("apache-kafka-java", "4.0.0", false),
+        ] {
+            let client = ApiVersionsRequest {
+                client_software_name: name.to_owned(),
+                client_software_version: version.to_owned(),
+                ..Default::default()
+            };
+            let found = may_wait_for_dead_coordinator(&client);
+            assert_eq!(found, may_wait, "{name} {version}");
+        }
+    }
+}

@@ -23,7 +23,7 @@ use kuorum_security::Principal;
 use kuorum_transport::{Instant, Outcome, Peer, Service, SessionLimits};
 
 use crate::api::authenticator::Attempt;
-use crate::api::client_library::ClientLibrary;
+use crate::api::client_library::{ClientLibrary, may_wait_for_dead_coordinator};
 use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
 use crate::api::identity::is_node_client_id;
@@ -63,6 +63,8 @@ pub struct Session {
     pause: Pause,
     client_id: Option<Arc<str>>,
     library: ClientLibrary,
+    /// Whether the client has the fault for which `offset_sender` closes connections.
+    may_stall: bool,
     offset_sender: OffsetSender,
     /// Whether ShareFetch was received, which may have opened a share session.
     has_shares: bool,
@@ -266,6 +268,7 @@ impl Service for Dispatch {
             pause: Pause::default(),
             client_id: None,
             library: ClientLibrary::Other,
+            may_stall: false,
             offset_sender: OffsetSender::new(
                 Arc::clone(&self.services.offset_senders),
                 self.services.metadata.departures(),
@@ -311,7 +314,10 @@ impl Service for Dispatch {
             Err(outcome) => return outcome,
         };
         match &request {
-            Request::ApiVersions(client) => session.library = ClientLibrary::of(client),
+            Request::ApiVersions(client) => {
+                session.library = ClientLibrary::of(client);
+                session.may_stall = may_wait_for_dead_coordinator(client);
+            }
             Request::ShareFetch(_) => session.has_shares = true,
             _ => {}
         }
@@ -389,7 +395,7 @@ impl Service for Dispatch {
     }
 
     async fn evicted(&self, session: &mut Session) {
-        let is_librdkafka = session.library == ClientLibrary::Librdkafka;
+        let may_stall = session.may_stall;
         let revoked = async {
             match &mut session.login {
                 // Box this future, so that it does not add to the memory that every connection's
@@ -410,7 +416,7 @@ impl Service for Dispatch {
             biased;
             () = revoked => "the user's credential has been deleted",
             () = session.admin_client.stale() => "it is an admin client, and a broker has left",
-            () = stalled, if is_librdkafka => "it may be waiting for a dead group coordinator",
+            () = stalled, if may_stall => "it may be waiting for a dead group coordinator",
         };
         tracing::debug!(host = %session.host, "closing a connection: {reason}");
     }
