@@ -281,7 +281,7 @@ power-cut: $$(PROGRAMS) ## power cuts under one replica on ext4 and XFS images, 
 	$(WITH_PROGRAMS) $(BIN_DIR)/harness power-cut $(ARGS)
 
 .PHONY: chaos-upgrade
-PREVIOUS := 3fc22a2
+PREVIOUS := bae244e3
 chaos-upgrade: $$(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize, open and secured; it is built from git history unless BEFORE=directory of its programs
 	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka
