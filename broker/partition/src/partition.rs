@@ -13,6 +13,7 @@ mod effects;
 mod error;
 mod following;
 mod history;
+mod hold;
 mod loading;
 mod maintenance;
 mod mirror;
@@ -88,6 +89,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// metadata since the broker started.
     assigned: bool,
     high_watermark: Offset,
+    /// The offset after the last record that this process acknowledged with `acks=1` as leader.
+    acknowledged_alone: Offset,
     /// The produce requests that are waiting for the high watermark to advance.
     waiters: Waiters<Offset, T>,
     /// Produce requests that were rejected for a gap in their sequence numbers, and whose error
@@ -180,6 +183,7 @@ impl<D: Dir, T> Partition<D, T> {
             },
             assigned: false,
             high_watermark,
+            acknowledged_alone: Offset::ZERO,
             waiters: Waiters::default(),
             held_errors: Waiters::default(),
             verifications: Verifications::default(),

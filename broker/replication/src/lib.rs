@@ -19,6 +19,7 @@ pub mod archive;
 pub mod fetch_class;
 pub mod follower;
 pub mod history;
+pub mod hold;
 pub mod loading;
 pub mod mirror;
 pub mod pacing;

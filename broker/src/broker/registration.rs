@@ -45,6 +45,7 @@ pub(super) async fn run(
         features.insert(HTTP_TLS.to_owned(), 1);
     }
     let lifecycle = Lifecycle {
+        clock: services.clock.clone(),
         controllers,
         cache: Arc::clone(&services.metadata),
         membership: Arc::clone(&services.membership),

@@ -14,11 +14,14 @@ use kuorum_metadata::LogStates;
 use kuorum_metadata::config_def::File;
 use kuorum_metadata::record::Listener;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
+use kuorum_metadata::rpc::hold::{HEARTBEAT_PROMPT, HoldReport};
 use kuorum_metadata::rpc::presence::ClockSkew;
 use kuorum_metadata::rpc::unverified::UnverifiedLogs;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest, SessionRequest};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, PartitionIndex, TopicId};
+use kuorum_replication::hold::Holds;
+use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -34,8 +37,12 @@ use super::presence;
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shorter heartbeat interval while fenced, so that the broker is unfenced sooner.
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
-/// A shorter heartbeat interval during controlled shutdown.
-const LEAVING_INTERVAL: Duration = Duration::from_millis(100);
+/// A shorter heartbeat interval during controlled shutdown, and while a planned change of leader
+/// holds writes.
+const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
+/// This long before the deadline of a controlled shutdown, the partitions are handed over even to
+/// successors that lag. Otherwise they would have no leader until this broker's session expires.
+const LAST_HANDOVER_TIME: Duration = Duration::from_secs(1);
 /// Controlled shutdown is abandoned once no active controller has responded for this long.
 const SHUTDOWN_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,6 +60,7 @@ pub struct Membership {
     /// Directories whose disk is hung (`true`) or has recovered from a hang (`false`).
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     condition: Mutex<Condition>,
+    holds: watch::Sender<Holds>,
     clock_skew: Mutex<ClockSkew>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
@@ -81,6 +89,7 @@ impl Membership {
             offline: Mutex::new(Vec::new()),
             hanging: Mutex::default(),
             condition: Mutex::default(),
+            holds: watch::Sender::default(),
             clock_skew: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
@@ -126,6 +135,12 @@ impl Membership {
     /// Sends the next heartbeat at once.
     pub fn send_heartbeat(&self) {
         self.wake.notify_one();
+    }
+
+    /// Returns the holds on `acks=1` writes. They may be read under a partition's lock, so never
+    /// take such a lock while they are borrowed.
+    pub fn holds(&self) -> &watch::Sender<Holds> {
+        &self.holds
     }
 
     /// Returns a watch on the phase.
@@ -267,6 +282,7 @@ pub struct RegistrationInfo {
 /// Drives a broker's registration, heartbeats and controlled shutdown.
 #[derive(Debug)]
 pub struct Lifecycle {
+    pub clock: Clock,
     pub controllers: ControllerClient,
     pub cache: Arc<MetadataCache>,
     pub membership: Arc<Membership>,
@@ -301,7 +317,12 @@ impl Lifecycle {
                 broker_id: self.membership.id,
                 broker_epoch: epoch,
             };
-            let holder = hold_session(self.controllers.clone(), request.clone(), session.clone());
+            let holder = hold_session(
+                self.controllers.clone(),
+                &self.membership,
+                request.clone(),
+                session.clone(),
+            );
             let heartbeats = async {
                 let ended = self.heartbeats(epoch, &leave).await;
                 if matches!(ended, Ended::Left)
@@ -451,8 +472,13 @@ impl Lifecycle {
                 online_again: self.membership.hanging(false),
                 condition: self.membership.condition(),
                 interval_ms: u32::try_from(self.heartbeat_interval.as_millis()).ok(),
+                hold: Some(HoldReport {
+                    is_out_of_time: leaving_until
+                        .is_some_and(|until| Instant::now() + LAST_HANDOVER_TIME >= until),
+                    ..self.membership.holds.borrow().report()
+                }),
             };
-            let sent = Instant::now();
+            let (sent, sent_at) = (Instant::now(), self.clock.now().monotonic);
             let timeout = leaving_until.map_or(self.heartbeat_interval, |until| {
                 until
                     .saturating_duration_since(Instant::now())
@@ -465,6 +491,9 @@ impl Lifecycle {
             match response {
                 Ok(reply) => {
                     failing_since = None;
+                    let now = self.clock.now().monotonic;
+                    (self.membership.holds)
+                        .send_modify(|holds| holds.on_reply(sent_at, &reply, now));
                     if reply.fenced == self.membership.is_unfenced() {
                         info!(
                             broker_epoch = epoch.0,
@@ -508,8 +537,10 @@ impl Lifecycle {
                 warn!("controlled shutdown timed out; shutting down anyway");
                 return Ended::Left;
             }
+            let is_awaited = self.membership.holds.borrow().awaited().next().is_some();
             let interval = match (leaving_until, self.membership.is_unfenced()) {
-                (Some(_), _) => LEAVING_INTERVAL,
+                (Some(_), _) => HANDOVER_INTERVAL,
+                (None, true) if is_awaited => HANDOVER_INTERVAL.min(self.heartbeat_interval),
                 (None, true) => self.heartbeat_interval,
                 (None, false) => FENCED_INTERVAL.min(self.heartbeat_interval),
             };
@@ -528,6 +559,7 @@ impl Lifecycle {
 /// controller allows for that.
 async fn hold_session(
     controllers: ControllerClient,
+    membership: &Membership,
     request: SessionRequest,
     stop: CancellationToken,
 ) {
@@ -558,8 +590,11 @@ async fn hold_session(
                             break;
                         }
                         beat = tokio::time::timeout(SESSION_IDLE_TIMEOUT, stream.next()) => {
-                            if !matches!(beat, Ok(Some(Ok(_)))) {
+                            let Ok(Some(Ok(bytes))) = beat else {
                                 break;
+                            };
+                            if bytes.contains(&HEARTBEAT_PROMPT) {
+                                membership.send_heartbeat();
                             }
                         }
                     }

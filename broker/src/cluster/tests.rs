@@ -130,6 +130,7 @@ fn beat(fenced: bool, may_shut_down: bool) -> Reply<HeartbeatReply> {
         fenced,
         caught_up: true,
         may_shut_down,
+        hold: None,
     })
 }
 
@@ -294,6 +295,7 @@ impl Story {
         let cache = Arc::new(MetadataCache::new());
         let leave = CancellationToken::new();
         let lifecycle = Lifecycle {
+            clock: kuorum_transport::Clock::system(),
             controllers: client(vec![peer]),
             cache: Arc::clone(&cache),
             membership: Arc::clone(&membership),

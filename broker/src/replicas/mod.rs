@@ -9,6 +9,7 @@ mod deletion_lock;
 pub(crate) mod disk_condition;
 pub mod disk_threads;
 pub mod disk_watch;
+mod holds;
 pub mod hosted;
 mod journal;
 mod link_watch;
@@ -47,6 +48,7 @@ use crate::metrics::Metrics;
 use alter_partition::IsrProposals;
 use archive::Archive;
 use assign_directories::Placements;
+use holds::HoldWatch;
 use link_watch::LinkWatch;
 use log_cleaner::LogCleaner;
 use metadata_follower::MetadataFollower;
@@ -175,6 +177,15 @@ impl ReplicaServices {
         let proposals = Arc::clone(&self.proposals);
         let task = alter_partition::run(proposals, controllers(), membership(), stop.clone());
         supervisor.spawn("AlterPartition sender", task);
+
+        let holds = HoldWatch {
+            metadata: metadata(),
+            membership: membership(),
+            replicas: manager(),
+            clock: self.clock.clone(),
+        };
+        let task = stop.clone().run_until_cancelled_owned(holds.run());
+        supervisor.spawn("hold monitor", task.map(drop));
 
         let placements = Arc::clone(&self.placements);
         let task = assign_directories::run(

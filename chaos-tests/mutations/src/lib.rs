@@ -84,6 +84,14 @@ pub enum Mutation {
     LeavingMayJoin,
     /// A broker that is shutting down hands nothing over.
     LeavingKeepsLeading,
+    /// A leader acknowledges `acks=1` writes although it may have been fenced.
+    LapsedSessionAcknowledges,
+    /// A planned change elects a successor that lacks records that were acknowledged with `acks=1`.
+    HandoverIgnoresBacklog,
+    /// A planned change waits only for what the present leader acknowledged, not an earlier one.
+    HandoverIgnoresEarlierLeaders,
+    /// A leader stops holding `acks=1` writes before it has applied the election.
+    HoldEndsBeforeMetadata,
     /// A damaged, full or unreachable leader hands nothing over.
     ImpairedKeepsLeading,
     /// A leader that no follower keeps up with shrinks the ISR to itself.
@@ -413,6 +421,10 @@ impl Mutation {
         Self::LeavingIsProposed,
         Self::LeavingMayJoin,
         Self::LeavingKeepsLeading,
+        Self::LapsedSessionAcknowledges,
+        Self::HandoverIgnoresBacklog,
+        Self::HandoverIgnoresEarlierLeaders,
+        Self::HoldEndsBeforeMetadata,
         Self::ImpairedKeepsLeading,
         Self::StalledLeaderShrinks,
         Self::StuckFollowerJoins,

@@ -403,6 +403,10 @@ impl World {
                 last = format!("a producer still waits: {waiting}");
                 return false;
             }
+            if world.controller.has_pending_elections() {
+                last = "a preferred election still waits".to_owned();
+                return false;
+            }
             if let Some(broker) = world.damaged_broker() {
                 last = format!("broker {broker} has a damaged log");
                 return false;
@@ -500,6 +504,7 @@ impl World {
                 for partition in self.nodes[&broker].hosted() {
                     self.with_partition(broker, partition, |it, now, fx| it.tick(now, fx));
                 }
+                self.watch_holds(broker);
                 self.repair(broker);
                 self.maintain_journal(broker);
             }
@@ -530,6 +535,7 @@ impl World {
                 self.decided(|controller, _| controller.former_ticks(now));
                 self.look_for_missing(now);
                 self.decided(|controller, _| controller.tick(now));
+                self.decided(|controller, random| controller.decide_elections(random, now));
                 self.run_balancer();
             }
             WorldEvent::FormerLearns => self.controller.former_learns(),
@@ -556,7 +562,16 @@ impl World {
     fn decided<R>(&mut self, decide: impl FnOnce(&mut Controller, &mut Random) -> R) -> R {
         let before = self.controller.image().clone();
         let end = self.controller.end();
+        self.controller.expire_successors(self.queue.now());
         let result = decide(&mut self.controller, &mut self.random);
+        for broker in self.controller.take_prompts() {
+            self.send(
+                Peer::Controller,
+                Peer::Broker(broker),
+                None,
+                Message::Prompt,
+            );
+        }
         if self.controller.end() == end {
             return result;
         }
@@ -581,6 +596,7 @@ impl World {
                         new.leader, new.leader_epoch, new.isr
                     )
                 });
+                self.watch_replacement(number, &before, (&old, &new), &cause);
             }
             if old.isr != new.isr {
                 self.tally.isr_changes += 1;
@@ -850,13 +866,17 @@ impl World {
                 }
                 Some((run, Message::RegisterAnswer { broker_epoch }))
             }
-            Message::Heartbeat { run, request } => {
+            Message::Heartbeat {
+                run,
+                number,
+                request,
+            } => {
                 let node = &self.nodes[&broker];
                 if node.run() != run || !node.is_up() {
                     return;
                 }
                 let reply = self.decided(|controller, _| controller.heartbeat(run, &request, now));
-                let may_shut_down = match reply {
+                let may_shut_down = match &reply {
                     Ok(reply) => reply.may_shut_down,
                     Err(code) => {
                         self.note(|| {
@@ -868,7 +888,8 @@ impl World {
                 if may_shut_down {
                     self.leave_given(broker);
                 }
-                Some((run, Message::HeartbeatAnswer { may_shut_down }))
+                let reply = reply.ok();
+                Some((run, Message::HeartbeatAnswer { number, reply }))
             }
             Message::Places { run, request } => {
                 if self.nodes[&broker].run() == run {

@@ -10,6 +10,7 @@ pub mod archive_points;
 pub mod condition;
 pub mod damage;
 pub mod health;
+pub mod hold;
 pub mod inspection;
 pub mod internal;
 pub mod inventory;
@@ -208,6 +209,9 @@ pub struct HeartbeatRequest {
     /// Older brokers omit this field, and older controllers ignore it.
     #[serde(default)]
     pub condition: condition::Condition,
+    /// Older brokers omit this field, and planned changes of leader do not wait for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<hold::HoldReport>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,6 +220,9 @@ pub struct HeartbeatReply {
     pub caught_up: bool,
     /// Whether the controlled shutdown is complete, so the broker may stop.
     pub may_shut_down: bool,
+    /// Older controllers omit this field, and brokers then hold no writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<hold::HoldRequest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,7 +22,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, Now};
 
 use super::election::{self, ElectionConfig, Eligibility};
 use super::heartbeats::{FenceReason, Heartbeats};
-use super::{Decision, features};
+use super::{Decision, features, handovers};
 
 /// Registers a broker, initially fenced. Once the returned records are applied, the caller must
 /// read the broker epoch from the metadata image and pass it to [`Heartbeats::registered`].
@@ -180,7 +180,15 @@ fn revoke_roles(
             }
         };
         let config = ElectionConfig::of(image, topic, partition);
-        let elected = election::elect(&before, eligibility, config);
+        let mut elected = election::elect(&before, eligibility, config);
+        if partition.leader != Some(id) {
+            // The restart of a follower must not cut short the hand-over of a draining leader.
+            let (key, states) = ((topic.id, index), (&**partition, &before));
+            let (min_isr, planned) = (config.min_isr, elected.clone());
+            elected =
+                election::await_successor(image, soft, key, states, eligibility, min_isr, planned)
+                    .unwrap_or(elected);
+        }
         let cause = match intact {
             true => "broker restarted",
             false => "replica not intact",
@@ -260,6 +268,7 @@ pub fn heartbeat(
     soft.impairments.heard(image, request, now.monotonic);
     soft.restarted
         .heard(id, &request.condition.unverified, now.monotonic);
+    soft.holds.heard(id, request.hold.as_ref(), now.monotonic);
     let caught_up = request.metadata_offset >= soft.catch_up_offset(broker, image.offset());
 
     let mut records = Vec::new();
@@ -291,6 +300,7 @@ pub fn heartbeat(
         fenced: broker.fenced,
         caught_up,
         may_shut_down: false,
+        hold: None,
     };
     let cause = if request.want_shut_down {
         if broker.fenced {
@@ -322,10 +332,17 @@ pub fn heartbeat(
     } else {
         "log directory offline"
     };
-    Ok(Decision {
+    let decision = Decision {
         records: with_partition_changes(image, soft, records, id, cause),
         response: reply,
-    })
+    };
+    Ok(handovers::advance(
+        image,
+        soft,
+        request,
+        now.monotonic,
+        decision,
+    ))
 }
 
 /// Whether the broker is in the ISR of any partition that another broker leads.
@@ -430,7 +447,7 @@ pub fn unregister(
 
 /// Starts or stops draining a broker. A draining broker hands over its leaderships but stays in
 /// sync. Leadership moves only within the ISR, so the broker keeps a partition until another ISR
-/// member can lead it.
+/// member can lead it, and has the records that were acknowledged with `acks=1`.
 pub fn drain(
     image: &MetadataImage,
     soft: &Heartbeats,

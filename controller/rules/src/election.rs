@@ -16,6 +16,7 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use super::heartbeats::Heartbeats;
 use super::impairments::Impairment;
+use super::unverified::Key;
 
 /// The text at the start of the human-readable cause that is stored with every unclean leader
 /// election.
@@ -187,6 +188,75 @@ pub fn elect(
         };
     }
     unchanged(None)
+}
+
+/// Returns a partition's leader if replacing it is a planned change, which waits until the successor
+/// has the records that were acknowledged with `acks=1`. A leader that is gone or impaired is
+/// replaced at once, because its followers may never get them.
+pub(super) fn awaited_leader(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    key: Key,
+    partition: &PartitionImage,
+) -> Option<BrokerId> {
+    partition.leader.filter(|leader| {
+        let of_broker = |id| soft.eligibility(image, id);
+        soft.holds.awaits(*leader)
+            && replica_eligibility(image, partition, *leader, of_broker) <= Eligibility::Leaving
+            && (soft.impairments().of(image, key, partition, *leader)).is_none()
+    })
+}
+
+/// Whether `successor` can replace the partition's leader without waiting any longer.
+pub(super) fn may_take_over(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    key: Key,
+    partition: &PartitionImage,
+    successor: BrokerId,
+) -> bool {
+    awaited_leader(image, soft, key, partition).is_none_or(|leader| {
+        let successors = soft.holds.successors(leader, key, partition.leader_epoch);
+        successor == leader || successors.contains(&successor)
+    })
+}
+
+/// Delays the change of leader in `elected` until its successor [may take over](may_take_over).
+/// `kept` is the `partition` with only the replicas among which the election was held.
+///
+/// Meanwhile the leader stays, and the rest of the election takes effect. Returns `None` if that is
+/// impossible, because the leader is not among the kept replicas.
+pub(super) fn await_successor(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    key: Key,
+    (partition, kept): (&PartitionImage, &PartitionImage),
+    eligibility: impl Fn(BrokerId) -> Eligibility,
+    min_isr: usize,
+    elected: Elected,
+) -> Option<Elected> {
+    let has_arrived = |replica| may_take_over(image, soft, key, partition, replica);
+    let (leader, successor) = match partition.leader.zip(elected.leader) {
+        Some((leader, successor)) if !elected.unclean && !has_arrived(successor) => {
+            (leader, successor)
+        }
+        _ => return Some(elected),
+    };
+    let substitute = kept.replicas.iter().copied().find(|replica| {
+        soft.holds.is_overdue(leader, key)
+            && *replica != leader
+            && kept.isr.contains(replica)
+            && eligibility(*replica) == eligibility(successor)
+            && has_arrived(*replica)
+    });
+    if let Some(substitute) = substitute {
+        return Some(under_leader(kept, substitute, eligibility, min_isr));
+    }
+    let staying = |replica| match replica == leader {
+        true => Eligibility::Active,
+        false => eligibility(replica),
+    };
+    (kept.isr.contains(&leader)).then(|| under_leader(kept, leader, staying, min_isr))
 }
 
 /// Whether a leader that is not `Active` keeps its leadership anyway. Only a `Suspect` leader does,
@@ -408,11 +478,18 @@ pub fn reconcile_partition(
     if leader_stays && members_stay && elr_stays {
         return None;
     }
-    let elected = elect(
-        partition,
+    let config = ElectionConfig::of(image, topic, partition);
+    let elected = elect(partition, eligibility, config);
+    let states = (partition, partition);
+    let elected = await_successor(
+        image,
+        soft,
+        key,
+        states,
         eligibility,
-        ElectionConfig::of(image, topic, partition),
-    );
+        config.min_isr,
+        elected,
+    )?;
     let cause = (partition.leader)
         .filter(|old| elected.leader != Some(*old) && eligibility(*old).is_electable())
         .and_then(|old| soft.impairments().of(image, key, partition, old))

@@ -14,6 +14,7 @@ use kuorum_metadata::timings::{FALLBACK_SESSION, default_session};
 use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now, PartitionIndex, TopicId};
 
 use super::election::Eligibility;
+use super::holds::Holds;
 use super::impairments::Impairments;
 use super::unverified::Restarted;
 pub use kuorum_metadata::timings::Timings;
@@ -41,6 +42,7 @@ pub struct Heartbeats {
     sessions_opened: u64,
     pub(super) impairments: Impairments,
     pub(super) restarted: Restarted,
+    pub(super) holds: Holds,
     /// See [`Self::set_checked`].
     pub(super) checked: Option<BTreeSet<(TopicId, PartitionIndex, BrokerId)>>,
     /// The time of the most recent contact with any broker.
@@ -185,6 +187,7 @@ impl Heartbeats {
             .filter(|broker| !broker.fenced)
             .map(|broker| (broker.id, Contact::new(broker.epoch, now.monotonic, false)))
             .collect();
+        self.holds = Holds::after_activation(image);
     }
 
     /// Continues the session of a broker that this controller heard `at` a time when it was a
@@ -355,6 +358,17 @@ impl Heartbeats {
     /// Whether an unfenced broker has replicas that are unverified since its restart.
     pub fn has_unverified(&self, image: &MetadataImage) -> bool {
         self.restarted.partitions(image).next().is_some()
+    }
+
+    /// Returns the partitions whose leaders hold `acks=1` writes for a planned change.
+    pub fn holds_mut(&mut self) -> &mut Holds {
+        &mut self.holds
+    }
+
+    /// Returns how long after its latest heartbeat a silent broker is fenced.
+    pub(super) fn session_timeout(&self, broker: BrokerId) -> Duration {
+        let contact = self.brokers.get(&broker);
+        contact.map_or(Duration::ZERO, |contact| contact.session(&self.timings))
     }
 
     pub(super) fn replica_wait(&self) -> Duration {

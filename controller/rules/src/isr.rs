@@ -19,7 +19,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, Now, Partit
 
 use super::election::{self, Elected, Eligibility, replica_eligibility};
 use super::heartbeats::Heartbeats;
-use super::{Decision, brokers, reassignment};
+use super::{Decision, brokers, handovers, reassignment};
 
 /// Handles AlterPartition, in which a partition leader proposes new ISRs. Each partition's change
 /// is accepted or rejected independently. An accepted change increments the partition epoch but not
@@ -51,6 +51,7 @@ pub fn alter_partition(
                     decided.extend(unthrottled);
                 }
                 records.extend(decided);
+                handovers::review(&after, soft, (proposal.topic_id, proposal.partition));
                 let partition = after.partition(proposal.topic_id, proposal.partition);
                 match partition.and_then(|partition| partition.leader) {
                     Some(leader) if leader == request.broker_id => ErrorCode::None,

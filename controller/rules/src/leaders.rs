@@ -77,6 +77,25 @@ fn preferred(
     index: i32,
     partition: &PartitionImage,
 ) -> Result<PartitionChange, Refusal> {
+    let change = preferred_change(image, soft, topic, index, partition)?;
+    let may_take_over = |id| election::may_take_over(image, soft, (topic.id, index), partition, id);
+    if !partition.preferred_leader().is_some_and(may_take_over) {
+        return Err(Refusal::new(
+            ErrorCode::PreferredLeaderNotAvailable,
+            "the leader has not confirmed that the preferred leader has every record acknowledged with acks=1; try again when it has caught up",
+        ));
+    }
+    Ok(change)
+}
+
+/// Returns the change that elects the preferred leader, whether or not it may take over yet.
+pub(super) fn preferred_change(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    topic: &TopicImage,
+    index: i32,
+    partition: &PartitionImage,
+) -> Result<PartitionChange, Refusal> {
     let preferred = partition.preferred_leader();
     if preferred == partition.leader {
         return Err(Refusal::new(
@@ -158,8 +177,8 @@ fn unclean(
 
 /// Moves leadership back to the preferred leader, where that broker can be elected, in at most
 /// `limit` partitions. Returns the metadata records for this, and the number of partitions whose
-/// leader changes.
-pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Decision<usize> {
+/// leader changes. Where the leader must hold first, the change follows with one of its heartbeats.
+pub fn rebalance(image: &MetadataImage, soft: &mut Heartbeats, limit: usize) -> Decision<usize> {
     rebalance_to(image, soft, |_| true, limit)
 }
 
@@ -167,32 +186,34 @@ pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Deci
 /// `is_wanted` returns true.
 pub(super) fn rebalance_to(
     image: &MetadataImage,
-    soft: &Heartbeats,
+    soft: &mut Heartbeats,
     is_wanted: impl Fn(BrokerId) -> bool,
     limit: usize,
 ) -> Decision<usize> {
-    let records: Vec<MetadataRecord> = image
-        .partitions()
-        .filter(|(topic, index, partition)| {
-            let leaders = partition.leader.zip(partition.preferred_leader());
-            leaders.is_some_and(|(leader, preferred)| {
-                leader != preferred
-                    && is_wanted(preferred)
-                    && !(soft.impairments().stalls()).has_stalled(
-                        image,
-                        (topic.id, *index),
-                        preferred,
-                    )
-            })
-        })
-        .filter_map(|(topic, index, partition)| {
-            preferred(image, soft, topic, index, partition).ok()
-        })
-        .take(limit)
-        .map(MetadataRecord::PartitionChange)
-        .collect();
-    Decision {
-        response: records.len(),
-        records,
+    let mut decision = Decision::unchanged(0);
+    for (topic, index, partition) in image.partitions() {
+        if decision.response == limit {
+            break;
+        }
+        let key = (topic.id, index);
+        let Some((leader, preferred)) = partition.leader.zip(partition.preferred_leader()) else {
+            continue;
+        };
+        if leader == preferred
+            || !is_wanted(preferred)
+            || (soft.impairments().stalls()).has_stalled(image, key, preferred)
+        {
+            continue;
+        }
+        let Ok(change) = preferred_change(image, soft, topic, index, partition) else {
+            continue;
+        };
+        if election::may_take_over(image, soft, key, partition, preferred) {
+            (decision.records).push(MetadataRecord::PartitionChange(change));
+            decision.response += 1;
+        } else if (soft.holds).plan_return(leader, key, partition.leader_epoch, preferred) {
+            decision.response += 1;
+        }
     }
+    decision
 }

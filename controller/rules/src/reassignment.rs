@@ -274,8 +274,9 @@ fn cancel(
             "none of the original replicas is in sync, so going back would lose records; let the move complete, or wait for one of them",
         );
     }
-    let eligibility = election::candidacies(image, soft, (topic.id, index), &kept);
-    let elected = election::elect(&kept, eligibility, config);
+    let (key, states) = ((topic.id, index), (partition, &kept));
+    let eligibility = election::candidacies(image, soft, key, &kept);
+    let elected = election::elect(&kept, &eligibility, config);
     let has_a_log = |leader: &BrokerId| !kept.unfilled.contains(leader);
     if !elected.leader.as_ref().is_some_and(has_a_log) && (partition.leader.is_some() || !complete)
     {
@@ -283,6 +284,19 @@ fn cancel(
             "none of the original replicas that could lead is alive and has the records; wait for one of them",
         );
     }
+    let Some(elected) = election::await_successor(
+        image,
+        soft,
+        key,
+        states,
+        eligibility,
+        config.min_isr,
+        elected,
+    ) else {
+        return refuse(
+            "the original replicas have yet to fetch records that the new leader acknowledged with acks=1; try again",
+        );
+    };
     let mut change = PartitionChange::of(
         topic.id,
         index,
@@ -295,7 +309,8 @@ fn cancel(
 
 /// Completes the partition's reassignment if all target replicas are in sync once `change` is
 /// applied. In that case it extends `change` to remove the old replicas, and to elect a new leader
-/// if the current one is among them. Returns whether the reassignment completed.
+/// if the current one is among them, which [waits](election::await_successor) for the successor.
+/// Returns whether the reassignment completed.
 pub(super) fn complete(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -321,10 +336,20 @@ pub(super) fn complete(
         policy: Policy::Clean,
         ..ElectionConfig::of(image, topic, &kept)
     };
-    let elected = election::elect(&kept, eligibility, config);
-    if elected.leader.is_none() {
+    let elected = election::elect(&kept, &eligibility, config);
+    let states = (&after, &kept);
+    let elected = election::await_successor(
+        image,
+        soft,
+        key,
+        states,
+        eligibility,
+        config.min_isr,
+        elected,
+    );
+    let Some(elected) = elected.filter(|elected| elected.leader.is_some()) else {
         return false;
-    }
+    };
     settle(partition, &kept, &elected, change);
     change.cause = format!(
         "reassignment of {}-{} completed",

@@ -144,7 +144,7 @@ impl LeaderReturn {
     pub fn step(
         &mut self,
         image: &MetadataImage,
-        soft: &Heartbeats,
+        soft: &mut Heartbeats,
         now: Monotonic,
         limit: usize,
     ) -> Decision<usize> {

@@ -342,5 +342,6 @@ pub fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> HeartbeatRequest {
         interval_ms: None,
         online_again: Vec::new(),
         condition: Condition::default(),
+        hold: None,
     }
 }

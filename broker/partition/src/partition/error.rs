@@ -5,7 +5,7 @@
 //! mapping.
 
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
+use kuorum_protocol::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use kuorum_storage::{AppendError, ReadError as LogReadError, StorageFailure};
 use thiserror::Error;
 
@@ -28,6 +28,9 @@ pub enum ProduceError {
     /// Fewer than min.insync.replicas are in sync; nothing was appended.
     #[error("not enough replicas are in sync")]
     NotEnoughReplicas,
+    /// `acks=1` writes have been held `since` this time. Nothing was appended.
+    #[error("the leader is being replaced, or may have been; nothing was appended")]
+    Held { since: Monotonic },
     /// The batch was appended and replicated, but the ISR has since shrunk below
     /// `min.insync.replicas`.
     #[error("not enough in-sync replicas after the append")]
@@ -70,7 +73,8 @@ impl From<&ProduceError> for ErrorCode {
     fn from(error: &ProduceError) -> Self {
         match error {
             ProduceError::NotLeader(_) => Self::NotLeaderOrFollower,
-            ProduceError::NotEnoughReplicas => Self::NotEnoughReplicas,
+            // Every client retries after this error, and knows that nothing was appended.
+            ProduceError::NotEnoughReplicas | ProduceError::Held { .. } => Self::NotEnoughReplicas,
             ProduceError::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
             ProduceError::TimedOut => Self::RequestTimedOut,
             ProduceError::Mirrored => Self::PolicyViolation,

@@ -150,6 +150,11 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }
 
+    /// Notes that the records below `until` are acknowledged without waiting for the followers.
+    pub fn note_acknowledged_alone(&mut self, until: Offset) {
+        self.acknowledged_alone = self.acknowledged_alone.max(until);
+    }
+
     /// Whether appended writes cannot be acknowledged until more replicas are in sync.
     pub fn awaits_min_isr(&self) -> bool {
         !self.waiters.is_empty() && self.leader().is_some_and(|it| !it.admits(Acks::All))

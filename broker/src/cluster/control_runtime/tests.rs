@@ -42,6 +42,7 @@ fn controller(offsets: mpsc::Sender<i64>) -> Router {
             fenced: false,
             caught_up: true,
             may_shut_down: true,
+            hold: None,
         }))
     };
     Router::new()

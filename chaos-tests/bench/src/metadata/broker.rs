@@ -209,6 +209,7 @@ async fn send_heartbeats(
             offline_directories: Vec::new(),
             online_again: Vec::new(),
             condition: Condition::default(),
+            hold: None,
             interval_ms: Some(HEARTBEAT_INTERVAL.as_millis() as u32),
         };
         let sent = controllers.call::<HeartbeatReply>(rpc::PATH_HEARTBEAT, &request);

@@ -187,6 +187,7 @@ impl Outsider {
                 interval_ms: None,
                 online_again: Vec::new(),
                 condition: Condition::default(),
+                hold: None,
             };
             let reply: Result<HeartbeatReply, Failed> = self.call(PATH_HEARTBEAT, &request).await;
             if let Err(Failed::Refused(error)) = reply {

@@ -7,7 +7,7 @@ use kuorum_metadata::image::PartitionImage;
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
-use super::{Logged, PartitionNumber, SetAside};
+use super::{Logged, PartitionNumber, ReplicaState, SetAside};
 
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -161,6 +161,27 @@ pub enum Event {
         leader: BrokerId,
         /// Members that its own metadata show as fenced or shutting down.
         not_admissible: Vec<BrokerId>,
+    },
+    /// A leader acknowledged the batch that ends with offset `last`, with acks=1.
+    AckedAlone {
+        partition: PartitionNumber,
+        broker: BrokerId,
+        leader_epoch: LeaderEpoch,
+        last: Offset,
+        /// Whether a controller has answered it, and it has not given up on them since.
+        has_session: bool,
+    },
+    /// A planned change or the expiry of its session ended a broker's `leader_epoch`.
+    Deposed {
+        partition: PartitionNumber,
+        broker: BrokerId,
+        leader_epoch: LeaderEpoch,
+    },
+    /// The controllers committed a planned change of leader.
+    HandedOver {
+        partition: PartitionNumber,
+        leader: Box<ReplicaState>,
+        successor: Box<ReplicaState>,
     },
     /// The controllers approved a broker's controlled shutdown.
     LeaveGiven {

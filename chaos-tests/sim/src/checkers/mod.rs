@@ -12,11 +12,13 @@ mod acked_is_durable;
 mod balancer_keeps_its_rules;
 mod consistent_read;
 mod convergence;
+mod deposed_leaders_hold;
 mod empty_logs_lead_last;
 mod epoch_table;
 mod event;
 mod failover_after_both_died;
 mod given_up_is_salvaged;
+mod handovers_lose_nothing;
 mod high_watermark_after_shrink;
 mod high_watermark_monotone;
 mod idle_no_flap;
@@ -148,6 +150,8 @@ impl Default for Checkers {
                 Box::<restart_is_new::RestartIsNew>::default(),
                 Box::<no_leaving_member::NoLeavingMember>::default(),
                 Box::<shutdown_hands_over::ShutdownHandsOver>::default(),
+                Box::<handovers_lose_nothing::HandoversLoseNothing>::default(),
+                Box::<deposed_leaders_hold::DeposedLeadersHold>::default(),
                 Box::<unclean_only_where_allowed::UncleanOnlyWhereAllowed>::default(),
                 Box::<empty_logs_lead_last::EmptyLogsLeadLast>::default(),
                 Box::<readers_are_told::ReadersAreTold>::default(),

@@ -2,6 +2,7 @@
 //! production `ReplicaSet`, whose effects become events.
 
 mod fetcher;
+mod holds;
 mod hosted;
 mod journal;
 mod ledger;
@@ -19,7 +20,8 @@ use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_partition::Appended;
 use kuorum_partition::replica_set::{Key, Opened, ReplicaSet};
-use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId};
+use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, Monotonic};
+use kuorum_replication::hold::Holds;
 use kuorum_storage::journal::Reclaim;
 use kuorum_storage::{LogDirs, SimDir};
 
@@ -81,6 +83,9 @@ pub(super) struct Process {
     next_token: Token,
     next_request: u64,
     leaving: Option<Leaving>,
+    holds: Holds,
+    /// The number of the latest heartbeat and when it was sent, until it is answered.
+    heartbeat: Option<(u64, Monotonic)>,
 }
 
 /// The state of a controlled shutdown.
@@ -91,6 +96,13 @@ struct Leaving {
     restart: Duration,
     /// The number of consecutive unanswered heartbeats.
     unheard: u32,
+}
+
+impl Leaving {
+    /// Whether the partitions are now handed over even to successors that lag.
+    fn is_out_of_time(self, elapsed: Duration) -> bool {
+        elapsed + Duration::from_secs(1) >= self.since + SHUTDOWN_TIMEOUT
+    }
 }
 
 /// How long a broker waits for its controlled shutdown to be approved.

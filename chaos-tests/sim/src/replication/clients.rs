@@ -611,8 +611,13 @@ impl World {
 
     /// Returns the partition's first producer with acks=all.
     pub(super) fn producer_of(&self, partition: PartitionNumber) -> Option<usize> {
+        self.producer_with(partition, Acks::All)
+    }
+
+    /// Returns the partition's first producer with these acks.
+    pub(super) fn producer_with(&self, partition: PartitionNumber, acks: Acks) -> Option<usize> {
         self.clients.all.iter().position(
-            |client| matches!(client, Client::Producer(producer) if producer.partition == partition && producer.acks == Acks::All),
+            |client| matches!(client, Client::Producer(producer) if producer.partition == partition && producer.acks == acks),
         )
     }
 

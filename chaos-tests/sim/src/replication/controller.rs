@@ -4,7 +4,7 @@
 //! without its unrecorded state. A deposed one keeps deciding for a while, and its batches must be
 //! ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kuorum_metadata::Refusal;
@@ -20,19 +20,24 @@ use kuorum_metadata::rpc::{
 };
 use kuorum_metadata::usage::{Usage, UsageReport};
 use kuorum_protocol::{
-    BrokerEpoch, BrokerId, ErrorCode, Now, PartitionIndex, QuorumId, Timestamp, TopicId,
+    BrokerEpoch, BrokerId, ErrorCode, Monotonic, Now, PartitionIndex, QuorumId, Timestamp, TopicId,
 };
 use kuorum_replication::{Durability, IsrReply};
 use kuorum_rules::balance::{self, Settings, Standings};
 use kuorum_rules::config_files::ConfigFiles;
+use kuorum_rules::handovers::{self, ELECTION_WAIT, PendingCommand};
 use kuorum_rules::heartbeats::{SessionId, Timings};
-use kuorum_rules::{Decision, Heartbeats, activation, brokers, decide, isr, tick};
+use kuorum_rules::{Decision, Heartbeats, activation, brokers, decide, isr, leaders, tick};
 
 use super::plan::Plan;
 use crate::random::Random;
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const QUORUM: QuorumId = QuorumId(uuid::Uuid::from_u128(1));
+const ELECT_PREFERRED: Command = Command::ElectLeaders(ElectLeaders {
+    election: ElectionType::Preferred,
+    partitions: None,
+});
 /// Two entries remove a voter, one adds the learner, and two promote it.
 const ENTRIES_OF_A_REPLACEMENT: usize = 5;
 
@@ -50,6 +55,8 @@ pub(super) struct Controller {
     active: Option<u64>,
     next_id: u64,
     sessions: BTreeMap<BrokerId, (u64, SessionId)>,
+    /// The preferred elections that wait for successors, each with the end of its wait.
+    elections: Vec<(PendingCommand, Monotonic)>,
     /// The previous controller, while it believes that it is still active.
     former: Option<Former>,
     /// The number of batches that were ignored because a deposed controller wrote them.
@@ -99,6 +106,7 @@ impl Controller {
             active: None,
             next_id: 1,
             sessions: BTreeMap::new(),
+            elections: Vec::new(),
             former: None,
             skipped: 0,
         };
@@ -207,6 +215,7 @@ impl Controller {
         self.soft.activate(&self.image, now);
         self.standings = Standings::default();
         self.sessions.clear();
+        self.elections.clear();
     }
 
     /// Registers a process. `None` if it must wait.
@@ -304,6 +313,16 @@ impl Controller {
         while let Some(decision) = tick::tick(&self.image, &self.soft, now) {
             self.commit(decision);
         }
+        handovers::review_all(&self.image, &mut self.soft);
+    }
+
+    pub(super) fn expire_successors(&mut self, now: Now) {
+        self.soft.holds_mut().expire(now.monotonic);
+    }
+
+    /// Returns the brokers that should send a heartbeat at once.
+    pub(super) fn take_prompts(&mut self) -> BTreeSet<BrokerId> {
+        self.soft.holds_mut().take_prompts()
     }
 
     /// Plans once and starts the moves.
@@ -477,15 +496,45 @@ impl Controller {
         }
     }
 
-    /// Runs a preferred leader election for all partitions.
+    /// Begins a preferred leader election for all partitions.
     pub(super) fn elect_preferred(&mut self, random: &mut Random, now: Now) {
-        if self.active.is_some() {
-            let command = Command::ElectLeaders(ElectLeaders {
-                election: ElectionType::Preferred,
-                partitions: None,
-            });
-            let _ = self.command(&command, random, now);
+        if self.active.is_none() {
+            return;
         }
+        match PendingCommand::begin(&self.image, &mut self.soft, &ELECT_PREFERRED, now) {
+            Some(pending) => self
+                .elections
+                .push((pending, now.monotonic + ELECTION_WAIT)),
+            None => _ = self.command(&ELECT_PREFERRED, random, now),
+        }
+    }
+
+    /// Decides the preferred elections whose wait is over.
+    pub(super) fn decide_elections(&mut self, random: &mut Random, now: Now) {
+        if self.active.is_none() {
+            return;
+        }
+        for (pending, until) in std::mem::take(&mut self.elections) {
+            if now.monotonic < until && !pending.is_ready(&self.image, &self.soft) {
+                self.elections.push((pending, until));
+                continue;
+            }
+            let _ = self.command(&ELECT_PREFERRED, random, now);
+            pending.finish(&self.image, &mut self.soft);
+        }
+    }
+
+    /// Moves leadership back to the preferred leaders, as the controller does by itself.
+    pub(super) fn return_leaders(&mut self) {
+        if self.active.is_some() {
+            let decision = leaders::rebalance(&self.image, &mut self.soft, usize::MAX);
+            self.commit(decision);
+        }
+    }
+
+    /// Whether a preferred election or an automatic return has yet to be decided.
+    pub(super) fn has_pending_elections(&mut self) -> bool {
+        self.active.is_some() && (!self.elections.is_empty() || self.soft.holds_mut().has_returns())
     }
 
     /// Commits what `rule` decides. Returns `None` if no controller is active or the rule refuses.

@@ -221,7 +221,10 @@ impl World {
 
     fn elect_preferred(&mut self, _: BrokerId) {
         let now = self.now();
-        self.decided(|controller, random| controller.elect_preferred(random, now));
+        self.decided(|controller, random| match random.below(2) {
+            0 => controller.elect_preferred(random, now),
+            _ => controller.return_leaders(),
+        });
     }
 
     fn delete_records(&mut self, victim: BrokerId) {

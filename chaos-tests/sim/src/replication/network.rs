@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::random::Random;
 use bytes::Bytes;
-use kuorum_metadata::rpc::{AssignDirectoriesRequest, HeartbeatRequest, RegisterRequest};
+use kuorum_metadata::rpc::{
+    AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest,
+};
 use kuorum_partition::Fetched;
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
@@ -86,16 +88,19 @@ pub(super) enum Message {
         request: Box<RegisterRequest>,
     },
     /// The epoch is `None` if the registration was rejected.
-    RegisterAnswer {
-        broker_epoch: Option<BrokerEpoch>,
-    },
+    RegisterAnswer { broker_epoch: Option<BrokerEpoch> },
     Heartbeat {
         run: u64,
-        request: HeartbeatRequest,
+        number: u64,
+        request: Box<HeartbeatRequest>,
     },
+    /// The reply is `None` if the heartbeat was refused.
     HeartbeatAnswer {
-        may_shut_down: bool,
+        number: u64,
+        reply: Option<HeartbeatReply>,
     },
+    /// The controller asks for a heartbeat at once.
+    Prompt,
     /// AssignReplicasToDirs. It has no response, and is repeated until the metadata shows it.
     Places {
         run: u64,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kuorum_metadata::image::PartitionImage;
 use kuorum_partition::Truncation;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use kuorum_replication::acks::Acks;
 use kuorum_storage::{Dir, SimDir, write_atomically};
 
 use super::Tally;
@@ -70,6 +71,22 @@ impl ScriptedRun {
                 Some(answer) => return answer,
             }
         }
+    }
+
+    /// Sends one record with acks=1, and returns whether it was acknowledged within `patience`. The
+    /// producer keeps retrying afterwards. The plan must have three producers.
+    pub fn produce_alone(&mut self, partition: PartitionNumber, patience: Duration) -> bool {
+        let client = self.world.producer_with(partition, Acks::Leader);
+        let client = client.expect("the third producer has acks=1");
+        if self.world.is_answered(client) {
+            self.world.send_at_once(client, 1);
+        }
+        self.world
+            .run_until(patience, |world| world.is_answered(client))
+            && self
+                .world
+                .last_answer(client)
+                .is_some_and(|answer| answer.is_ok())
     }
 
     /// Makes the partition's producer send its next request to `broker`.
@@ -138,6 +155,30 @@ impl ScriptedRun {
     /// SIGTERM: starts a controlled shutdown.
     pub fn shut_down(&mut self, broker: i32) {
         self.world.ask_to_leave(BrokerId(broker), NEVER);
+    }
+
+    /// SIGSTOP, and SIGCONT after `span`.
+    pub fn pause(&mut self, broker: i32, span: Duration) {
+        let until = self.world.queue.elapsed() + span;
+        self.world.node(BrokerId(broker)).pause_until(until);
+    }
+
+    /// Drains or undrains a broker.
+    pub fn set_draining(&mut self, broker: i32, draining: bool) {
+        self.world.set_draining(BrokerId(broker), draining);
+    }
+
+    /// Requests a preferred election for all partitions.
+    pub fn elect_preferred(&mut self) {
+        let now = self.world.now();
+        self.world
+            .decided(|controller, random| controller.elect_preferred(random, now));
+    }
+
+    /// Starts the automatic return of all partitions to their preferred leaders.
+    pub fn return_leaders(&mut self) {
+        self.world
+            .decided(|controller, _| controller.return_leaders());
     }
 
     /// Whether the broker is running.

@@ -63,7 +63,7 @@ pub(super) fn state_of<'a>(
 }
 
 /// Returns a replica's state, even if its broker is down. `None` if the broker never hosted it.
-fn replica(
+pub(super) fn replica(
     plan: &Plan,
     node: &Node,
     (number, key): (PartitionNumber, &Key),

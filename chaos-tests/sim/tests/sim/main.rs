@@ -1,5 +1,6 @@
 //! Tests that run the simulation.
 
+mod handovers;
 #[cfg(feature = "mutations")]
 mod mutations;
 mod parts;

@@ -125,6 +125,21 @@ const ROWS: &[Row] = &[
     (Mutation::LeavingIsProposed, 30, &["no-leaving-member"]),
     (Mutation::LeavingMayJoin, 30, &["no-leaving-member"]),
     (Mutation::LeavingKeepsLeading, 30, &["shutdown-hands-over"]),
+    (
+        Mutation::LapsedSessionAcknowledges,
+        200,
+        &["deposed-leaders-hold"],
+    ),
+    (
+        Mutation::HoldEndsBeforeMetadata,
+        200,
+        &["deposed-leaders-hold"],
+    ),
+    (
+        Mutation::HandoverIgnoresBacklog,
+        200,
+        &["handovers-lose-nothing"],
+    ),
     (Mutation::ImpairedKeepsLeading, 30, &["no-wedge"]),
     (
         Mutation::LeavingLeaderKeepsTheDead,
@@ -399,6 +414,7 @@ const TOLD: &[Mutation] = &[
     Mutation::DeletedWithoutSalvage,
     Mutation::EmptyLogsGoUntold,
     Mutation::GapsUnconfirmed,
+    Mutation::HandoverIgnoresEarlierLeaders,
     Mutation::MissingPartsGoUnnoticed,
     Mutation::PartsApplyAlone,
     Mutation::RestoredReplicaLeads,

@@ -58,10 +58,17 @@ impl Active {
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply, RpcError> {
         let decided = self
             .decide(|image, heartbeats, now, _| {
-                kuorum_rules::brokers::heartbeat(image, heartbeats, &request, now)
+                let decision = kuorum_rules::brokers::heartbeat(image, heartbeats, &request, now);
+                self.inner.successors_reported.send_replace(());
+                decision
             })
             .await?;
-        Ok(decided.response)
+        let mut reply = decided.response;
+        if let Some(hold) = &mut reply.hold {
+            // The offsets of pending entries were only predicted, and all are applied by now.
+            hold.metadata_offset = self.inner.quorum.image().offset();
+        }
+        Ok(reply)
     }
 
     /// Notes that a broker has opened its session stream, the long-lived connection whose loss

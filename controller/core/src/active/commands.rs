@@ -285,6 +285,7 @@ impl Active {
         };
         self.await_deletions(&deletions::awaited_before(&command))
             .await?;
+        let handovers = self.await_successors(&command).await;
         let unchanged = |reply| {
             Decision::unchanged(MeteredReply {
                 reply,
@@ -316,7 +317,11 @@ impl Active {
             }
             Ok(decision)
         });
-        let decided = decided.await?;
+        let decided = decided.await;
+        if let Some(handovers) = handovers {
+            self.with_state(|state, _| handovers.finish(&state.projected, &mut state.heartbeats));
+        }
+        let decided = decided?;
         let names = deletions::awaited_after(&command, &decided.response.reply);
         let confirmed = self.await_deletions(&names).await;
         confirmed.map_err(|error| RpcError {

@@ -13,6 +13,7 @@ mod closing;
 mod commands;
 mod config_files;
 mod deletions;
+mod handovers;
 mod listeners;
 mod logging;
 mod metrics;
@@ -42,7 +43,7 @@ use kuorum_rules::features::ControllerFeatures;
 use kuorum_rules::heartbeats::Timings;
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, broadcast, mpsc, watch};
 use uuid::Uuid;
 
 pub use brokers::Session;
@@ -64,6 +65,8 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 /// SCRAM users to write, activation is retried until every voter has reported that it supports
 /// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
+/// How many prompts a session stream may lag behind. One that misses some prompts its broker anyway.
+const MAX_PROMPTS: usize = 256;
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's
 /// handle accepts requests. Clones share state.
@@ -92,6 +95,10 @@ struct Inner {
     state: Mutex<Option<ActiveState>>,
     /// Notified whenever a broker's long-lived session connection to this controller closes.
     stream_ended: Notify,
+    /// Tells the session streams which brokers should send a heartbeat at once.
+    prompts: broadcast::Sender<BrokerId>,
+    /// Changes whenever a heartbeat may have named the successor that a command waits for.
+    successors_reported: watch::Sender<()>,
     epoch: watch::Sender<Option<ControllerEpoch>>,
     metrics: ActiveMetrics,
     demand: Demand,
@@ -122,6 +129,8 @@ impl Active {
                 initial_users,
                 state: Mutex::new(None),
                 stream_ended: Notify::new(),
+                prompts: broadcast::Sender::new(MAX_PROMPTS),
+                successors_reported: watch::Sender::new(()),
                 epoch: watch::channel(None).0,
                 metrics: ActiveMetrics::default(),
                 demand: Demand::default(),

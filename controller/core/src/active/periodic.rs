@@ -54,6 +54,7 @@ impl Active {
                     break;
                 }
                 let Some(decision) = kuorum_rules::tick::tick(&state.projected, &state.heartbeats, now) else {
+                    kuorum_rules::handovers::review_all(&state.projected, &mut state.heartbeats);
                     state.settled = brokers;
                     break;
                 };
@@ -94,15 +95,17 @@ impl Active {
             }
             let decision = kuorum_rules::leaders::rebalance(
                 &state.projected,
-                &state.heartbeats,
+                &mut state.heartbeats,
                 REBALANCE_PARTITIONS,
             );
-            if !decision.records.is_empty() {
+            given = decision.response;
+            if given > 0 {
                 tracing::info!(
-                    partitions = decision.response,
+                    partitions = given,
                     "moving leadership back to preferred leaders"
                 );
-                given = decision.response;
+            }
+            if !decision.is_unchanged() {
                 drop(state.record(decision.records));
             }
         });
@@ -116,14 +119,15 @@ impl Active {
             if state.waiting >= MAX_WAITING {
                 return;
             }
-            let (image, heartbeats) = (&state.projected, &state.heartbeats);
+            let (image, heartbeats) = (&state.projected, &mut state.heartbeats);
             let decision = returns.step(image, heartbeats, now.monotonic, REBALANCE_PARTITIONS);
-            if !decision.is_unchanged() {
-                let partitions = decision.response;
+            if let partitions @ 1.. = decision.response {
                 tracing::info!(
                     partitions,
                     "moving leadership back to brokers that returned"
                 );
+            }
+            if !decision.is_unchanged() {
                 drop(state.record(decision.records));
             }
         });
@@ -140,7 +144,10 @@ impl Active {
         if self.inner.quorum.has_recent_majority() {
             let mut state = self.inner.state.lock();
             if let Some(state) = state.as_mut() {
-                act(state, self.now());
+                let now = self.now();
+                state.heartbeats.holds_mut().expire(now.monotonic);
+                act(state, now);
+                self.announce_holds(state);
             }
         }
     }

@@ -199,6 +199,7 @@ impl Active {
                 return Err(DecideError::Busy);
             }
             let now = self.now();
+            state.heartbeats.holds_mut().expire(now.monotonic);
             let mut receiver = None;
             let decision = decide(state, now, &mut random).and_then(|decision| {
                 if !decision.is_unchanged() {
@@ -206,6 +207,7 @@ impl Active {
                 }
                 Ok(decision.response)
             });
+            self.announce_holds(state);
             let changed = receiver.is_some();
             (
                 decision,

@@ -4,6 +4,8 @@
 //! Invariant: the controller considers the stream open for as long as the response body exists. It
 //! ends the response when it stops being active, so that the broker reconnects to the new active
 //! controller.
+//!
+//! The stream also prompts the broker for a heartbeat when the reply would have news.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use kuorum_metadata::rpc::SessionRequest;
+use kuorum_metadata::rpc::hold::HEARTBEAT_PROMPT;
 
 use super::{Payload, Rpc, reply};
 
@@ -30,15 +33,22 @@ pub(super) async fn open(
         Err(error) => return reply::<()>(Err(error)),
     };
     let opened_under = *epoch.borrow_and_update();
+    let mut prompts = rpc.active.prompts();
     let beats = stream! {
         // Move `session` into the stream, so that it is dropped together with the response body.
         // That is how the controller learns that the broker's connection has closed.
         let _session = session;
+        let mut next: &'static [u8] = b"\n";
         loop {
-            yield Ok::<_, Infallible>(Bytes::from_static(b"\n"));
+            yield Ok::<_, Infallible>(Bytes::from_static(next));
             let left = epoch.wait_for(|epoch| *epoch != opened_under);
+            // A receiver that has lagged may have missed its broker's prompt.
+            let prompted = async {
+                while prompts.recv().await.is_ok_and(|broker| broker != request.broker_id) {}
+            };
             tokio::select! {
-                () = rpc.clock.next_tick(KEEPALIVE_INTERVAL) => {}
+                () = rpc.clock.next_tick(KEEPALIVE_INTERVAL) => next = b"\n",
+                () = prompted => next = &[HEARTBEAT_PROMPT],
                 _ = left => return,
                 () = rpc.going_down.cancelled() => return,
             }

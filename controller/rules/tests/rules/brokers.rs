@@ -1576,7 +1576,7 @@ fn draining_takes_leadership_and_outlives_restarts_and_controllers() {
     // New partitions and preferred leader elections also avoid the drained broker.
     world.topic("d", "1,2");
     assert_eq!(world.line("d"), "leader=2 epoch=0 isr=1,2");
-    let given = kuorum_rules::leaders::rebalance(&world.image, &world.soft, 10);
+    let given = kuorum_rules::leaders::rebalance(&world.image, &mut world.soft, 10);
     assert_eq!(given.response, 0);
     // The broker stays drained across its own restart and a controller failover.
     world.start(1);

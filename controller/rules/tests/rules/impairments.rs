@@ -91,7 +91,7 @@ fn the_most_suitable_replica_leads() {
         assert_eq!(world.partition("a", 0).isr, ids(replicas), "{row:?}");
         let found = world.soft.impairments().links().cut_off();
         assert!(found.iter().eq(&ids(cut_off)), "{row:?}: {found:?}");
-        assert!(leaders::rebalance(&world.image, &world.soft, 9).is_unchanged());
+        assert!(leaders::rebalance(&world.image, &mut world.soft, 9).is_unchanged());
     }
 }
 
@@ -154,7 +154,7 @@ fn leadership_returns_only_after_a_lasting_cure() {
         let mut pass = |world: &mut World, seconds, faults| {
             for _ in 0..seconds {
                 run(world, 1, faults);
-                let returned = returns.step(&world.image, &world.soft, world.now.monotonic, 9);
+                let returned = returns.step(&world.image, &mut world.soft, world.now.monotonic, 9);
                 world.commit(returned);
             }
         };
@@ -342,7 +342,7 @@ fn leadership_does_not_return_to_a_stalled_leader_for_an_hour() {
         run(&mut world, seconds, "");
         let stalled = world.soft.impairments().stalls().by_broker(&world.image);
         assert_eq!(stalled.contains_key(&BrokerId(1)), is_remembered);
-        let rebalanced = leaders::rebalance(&world.image, &world.soft, 9);
+        let rebalanced = leaders::rebalance(&world.image, &mut world.soft, 9);
         assert_eq!(rebalanced.is_unchanged(), is_remembered);
     }
 }

@@ -63,6 +63,7 @@ mod election;
 mod events;
 mod failover;
 mod features;
+mod handovers;
 mod image;
 mod impairments;
 mod isr;

@@ -65,7 +65,7 @@ fn a_broker_may_stop_if_enough_others_are_in_sync() {
 fn run(world: &mut World, returns: &mut LeaderReturn, seconds: usize) -> Vec<usize> {
     let second = |_| {
         world.pass(1_000);
-        let decision = returns.step(&world.image, &world.soft, world.now.monotonic, 2);
+        let decision = returns.step(&world.image, &mut world.soft, world.now.monotonic, 2);
         world.commit(decision)
     };
     (0..seconds).map(second).collect()

@@ -477,7 +477,7 @@ fn leadership_goes_back_by_itself_a_few_at_a_time() {
     world.topic("b", "1,2");
     world.start(1);
     assert_eq!(
-        leaders::rebalance(&world.image, &world.soft, 10).response,
+        leaders::rebalance(&world.image, &mut world.soft, 10).response,
         0,
         "1 is not in sync"
     );
@@ -487,9 +487,9 @@ fn leadership_goes_back_by_itself_a_few_at_a_time() {
         record.isr = ids("1,2");
         world.put(MetadataRecord::Partition(record));
     }
-    let decision = leaders::rebalance(&world.image, &world.soft, 1);
+    let decision = leaders::rebalance(&world.image, &mut world.soft, 1);
     assert_eq!(world.commit(decision), 1);
-    let decision = leaders::rebalance(&world.image, &world.soft, 10);
+    let decision = leaders::rebalance(&world.image, &mut world.soft, 10);
     assert_eq!(world.commit(decision), 1);
     assert_eq!(world.line("b"), "leader=1 epoch=2 isr=1,2");
 }

@@ -218,6 +218,7 @@ impl World {
             interval_ms: None,
             online_again: Vec::new(),
             condition: Condition::default(),
+            hold: None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! the log has kept in the leader epoch in which they were appended.
 
 mod append;
+mod holding;
 mod ordering;
 mod validation;
 mod verification;
@@ -34,7 +35,7 @@ use crate::api::refused_batches::SequencedBatch;
 use crate::api::reply::Reply;
 use crate::metrics::slow_writes::WriteTimes;
 use crate::replicas::disk_threads::run_blocking;
-use append::append_one;
+use append::{append_one, retry_held};
 use kuorum_partition::{Appended, LeaderHint, ProduceError, VerificationGuard};
 use validation::{RunOn, Validator};
 
@@ -61,10 +62,12 @@ pub async fn produce(
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let received = cx.clock.now().monotonic;
     let options = AppendOptions {
         acks,
         version,
-        deadline: cx.clock.now().monotonic + timeout.min(MAX_WAIT),
+        received,
+        deadline: received + timeout.min(MAX_WAIT),
     };
     let transactional_id = request.transactional_id.clone();
     let mut outcome = Progress::new(request, cx.clock.instant(options.deadline));
@@ -87,6 +90,10 @@ pub async fn produce(
         let turn = turn.expect("the semaphore is never closed");
         run_blocking(|| outcome.append(cx, options, RunOn::BlockingThread));
         drop(turn);
+    }
+    if outcome.held_until().is_some() {
+        // Boxed, so that this rare wait does not enlarge every request's future.
+        Box::pin(outcome.append_held(cx, options)).await;
     }
     let times = WriteTimes {
         began,
@@ -150,6 +157,8 @@ enum State {
     ToDo(Bytes, Option<VerificationGuard>),
     /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),
+    /// The leader holds `acks=1` writes.
+    Held(holding::HeldBatch),
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
@@ -188,6 +197,7 @@ enum PartitionError {
 struct AppendOptions {
     acks: Option<Acks>,
     version: i16,
+    received: Monotonic,
     deadline: Monotonic,
 }
 
@@ -231,7 +241,7 @@ impl Progress {
         let mut validator = Validator::new(run_on);
         for topic in &mut self.topics {
             let mut states = topic.partitions.iter();
-            if !states.any(|(_, state)| matches!(state, State::ToDo(..))) {
+            if !states.any(|(_, state)| matches!(state, State::ToDo(..) | State::Held(_))) {
                 continue;
             }
             let found = match options.version >= TOPIC_IDS_SINCE {
@@ -240,14 +250,23 @@ impl Progress {
             };
             topic.allowed = found.ok().map(|found| found.with(found.id));
             for (index, state) in &mut topic.partitions {
-                let State::ToDo(records, guard) = state else {
-                    continue;
+                let records = match state {
+                    State::ToDo(records, _) => &records[..],
+                    State::Held(held) => &held.batch.bytes[..],
+                    _ => continue,
                 };
                 let sequenced = SequencedBatch::of((&topic.name, topic.id, *index), records);
-                let records = (std::mem::take(records), *guard);
+                let pending = std::mem::replace(state, State::ToDo(Bytes::new(), None));
                 let appended = found.map_err(PartitionError::NotServed).and_then(|topic| {
                     let (at, sequenced) = ((topic, *index), sequenced.as_ref());
-                    append_one(cx, &image, at, records, sequenced, options, &mut validator)
+                    match pending {
+                        State::ToDo(records, guard) => {
+                            let records = (records, guard);
+                            append_one(cx, &image, at, records, sequenced, options, &mut validator)
+                        }
+                        State::Held(held) => retry_held(cx, at, held, sequenced, options),
+                        other => Ok(other),
+                    }
                 });
                 *state = appended.unwrap_or_else(|error| State::Done(Err(error)));
                 state.track_refusal(cx, sequenced);
@@ -331,7 +350,7 @@ impl State {
     fn track_refusal(&self, cx: &Context, batch: Option<SequencedBatch<'_>>) {
         let Some(batch) = batch else { return };
         match self {
-            Self::ToDo(..) | Self::ToVerify(_) => {}
+            Self::ToDo(..) | Self::ToVerify(_) | Self::Held(_) => {}
             Self::Done(Err(error)) if error.code().is_retriable() => cx.refused_batches.add(&batch),
             Self::Done(Err(_)) => cx.refused_batches.reject(&batch),
             _ => cx.refused_batches.remove(&batch),
@@ -341,7 +360,7 @@ impl State {
     async fn settle(self, deadline: Instant) -> Result<Appended, PartitionError> {
         let (done, parked) = match self {
             Self::Done(result) => return result,
-            Self::ToDo(..) | Self::ToVerify(_) => {
+            Self::ToDo(..) | Self::ToVerify(_) | Self::Held(_) => {
                 return Err(PartitionError::Partition(ProduceError::TimedOut));
             }
             Self::Flushing(appended, parked, deadline) => {

@@ -4,6 +4,7 @@ mod consumer_sessions;
 mod cut_off;
 mod follower_sessions;
 mod gaps;
+mod holds;
 mod refusals;
 mod transactions;
 mod visibility;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kuorum_metadata::features;
+use kuorum_metadata::rpc::hold::HoldReport;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest};
 use kuorum_protocol::BrokerId;
 
@@ -81,10 +82,15 @@ impl World {
                 return self.leave(broker);
             }
         }
-        let leaving = process.leaving.is_some();
         self.plan_in(interval, WorldEvent::Heartbeat { broker, run });
         self.tell_places(broker, run);
-        let Some(process) = &self.nodes[&broker].process else {
+        self.send_heartbeat(broker);
+    }
+
+    pub(super) fn send_heartbeat(&mut self, broker: BrokerId) {
+        let (elapsed, now) = (self.queue.elapsed(), self.now().monotonic);
+        let node = self.node(broker);
+        let Some(process) = &mut node.process else {
             return;
         };
         let Some(broker_epoch) = process.broker_epoch else {
@@ -92,24 +98,36 @@ impl World {
         };
         let unverified = process.replicas.unverified();
         let want_fence = unverified.is_none();
-        let mut condition = self.nodes[&broker].condition.clone();
+        let mut condition = node.condition.clone();
         condition.unverified = unverified.unwrap_or_default();
         let request = HeartbeatRequest {
             broker_id: broker,
             broker_epoch,
             metadata_offset: process.image.offset(),
             want_fence,
-            want_shut_down: leaving,
+            want_shut_down: process.leaving.is_some(),
             offline_directories: Vec::new(),
             interval_ms: None,
             online_again: Vec::new(),
             condition,
+            hold: Some(HoldReport {
+                is_out_of_time: (process.leaving)
+                    .is_some_and(|leaving| leaving.is_out_of_time(elapsed)),
+                ..process.holds.report()
+            }),
         };
+        let (run, number, request) = (node.run, process.next_request, Box::new(request));
+        process.next_request += 1;
+        process.heartbeat = Some((number, now));
         self.send(
             Peer::Broker(broker),
             Peer::Controller,
             None,
-            Message::Heartbeat { run, request },
+            Message::Heartbeat {
+                run,
+                number,
+                request,
+            },
         );
     }
 }

@@ -58,6 +58,9 @@ impl World {
         if registered || mutation::off(Mutation::RestartedLeaderResumes) {
             let news = process.news.replace(MetadataDelta::default());
             self.act_on(broker, news.as_ref());
+            if let Some(process) = &mut self.node(broker).process {
+                process.holds.on_applied(process.image.offset());
+            }
         }
     }
 

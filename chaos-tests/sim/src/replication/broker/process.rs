@@ -7,6 +7,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_partition::replica_set::{Defaults, ReplicaSet};
 use kuorum_protocol::{BrokerEpoch, BrokerId, IncarnationId};
 use kuorum_replication::Durability;
+use kuorum_replication::hold::Holds;
 use kuorum_storage::salvage::{self, SALVAGE};
 use kuorum_storage::{Dir, LogDirs};
 
@@ -83,6 +84,8 @@ impl World {
             next_token: 0,
             next_request: 0,
             leaving: None,
+            holds: Holds::default(),
+            heartbeat: None,
         };
         self.node(broker).process = Some(process);
         if has_failed {

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use kuorum_partition::{Appended, Fetched, Isolation, OffsetQuery, ReadError, ReadSpec, Reader};
+use kuorum_partition::{
+    Appended, Fetched, Isolation, OffsetQuery, ProduceError, ReadError, ReadSpec, Reader,
+};
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
 use kuorum_replication::follower::FetchFailure;
+use kuorum_replication::hold;
 
 use super::Parked;
 use crate::checkers::{Event, PartitionNumber};
-use crate::replication::World;
-use crate::replication::network::{Message, Peer, Read};
+use crate::replication::network::{Envelope, Message, Peer, Read};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     pub(in crate::replication) fn broker_hears(
@@ -27,7 +30,12 @@ impl World {
                     process.broker_epoch = broker_epoch;
                 }
             }
-            Message::HeartbeatAnswer { may_shut_down } => {
+            Message::Prompt => self.send_heartbeat(broker),
+            Message::HeartbeatAnswer { number, reply } => {
+                if let Some(reply) = &reply {
+                    self.hold_as_asked(broker, number, reply);
+                }
+                let may_shut_down = reply.is_some_and(|reply| reply.may_shut_down);
                 let Some(process) = &mut self.node(broker).process else {
                     return;
                 };
@@ -290,13 +298,27 @@ impl World {
     }
 
     fn append(&mut self, broker: BrokerId, number: PartitionNumber, batch: &[u8], asked: Parking) {
-        let deadline = self.now().monotonic + Duration::from_millis(600);
+        let (now, timeout) = (self.now().monotonic, Duration::from_millis(600));
+        let deadline = now + timeout;
+        let Some(process) = &self.nodes[&broker].process else {
+            return;
+        };
+        let holds = (asked.acks == Acks::Leader).then(|| process.holds.clone());
         let appended = self.with_partition(broker, number, |it, now, fx| {
             it.admit(asked.acks)?;
-            let mut bytes = batch.to_vec();
-            it.append(&mut bytes, now, fx)
+            if let Some(holds) = &holds {
+                it.check_not_held(holds, now.monotonic)?;
+            }
+            let appended = it.append(&mut batch.to_vec(), now, fx)?;
+            if asked.acks == Acks::Leader {
+                it.note_acknowledged_alone(appended.until);
+            }
+            Ok(appended)
         });
         let appended = match appended {
+            Some(Err(ProduceError::Held { since })) if now < hold::refuse_at(since, timeout) => {
+                return self.try_again_soon(broker, number, batch, asked);
+            }
             Some(Ok(appended)) => Ok(appended),
             Some(Err(error)) if error.is_gap() => Err(ErrorCode::from(&error)),
             other => {
@@ -316,6 +338,13 @@ impl World {
         };
         if let (Acks::Leader, Ok(appended)) = (asked.acks, &appended) {
             self.acknowledged(broker, number, &parked, appended, false, None);
+            self.checkers.event(&Event::AckedAlone {
+                partition: number,
+                broker,
+                leader_epoch: appended.leader_epoch,
+                last: Offset(appended.until.0 - 1),
+                has_session: holds.is_some_and(|holds| holds.next_tick().is_some()),
+            });
             let offset = appended.base_offset;
             self.answer_producer(broker, parked.client, parked.attempt, Ok(offset));
             return;
@@ -330,6 +359,31 @@ impl World {
             Ok(appended) => it.park(appended.until, deadline, token, fx),
             Err(_) => it.park_until_confirmed(now, deadline, token, fx),
         });
+    }
+
+    /// Holds a write by delivering it to the same process again.
+    fn try_again_soon(
+        &mut self,
+        broker: BrokerId,
+        partition: PartitionNumber,
+        batch: &[u8],
+        asked: Parking,
+    ) {
+        let envelope = Envelope {
+            from: Peer::Client(asked.client),
+            to: Peer::Broker(broker),
+            to_run: Some(self.nodes[&broker].run),
+            message: Message::Produce {
+                client: asked.client,
+                attempt: asked.attempt,
+                partition,
+                acks: asked.acks,
+                batch: batch.to_vec().into(),
+                values: asked.values,
+                producer: asked.producer,
+            },
+        };
+        self.plan_in(Duration::from_millis(3), WorldEvent::Deliver(envelope));
     }
 
     pub(super) fn answer_producer(

@@ -11,9 +11,11 @@ use kuorum_partition::{Appended, Effects, Partition, ProduceError, VerificationG
 use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{Now, PartitionIndex, TopicId};
 use kuorum_replication::acks::Acks;
+use kuorum_replication::hold;
 use kuorum_storage::{AnyDir, AppendError};
 use tokio::sync::oneshot;
 
+use super::holding::HeldBatch;
 use super::ordering::{self, BatchFacts, Verdict};
 use super::validation::{ValidBatch, Validated, Validator};
 use super::{AppendOptions, PartitionError, State, verification};
@@ -69,7 +71,7 @@ pub(super) fn append_one(
         .topic_limits
         .of(image, *topic, options.version, now.wall, machine_time);
     let validated = validator.validate(records, &limits);
-    let mut batch = match validated.map_err(PartitionError::Batch)? {
+    let batch = match validated.map_err(PartitionError::Batch)? {
         Validated::Ready(batch) => batch,
         Validated::TooHeavy(records) => return Ok(State::ToDo(records, guard)),
     };
@@ -84,14 +86,34 @@ pub(super) fn append_one(
         sequenced,
         order,
     };
-    let state = hosted.with(|partition, fx| append.run(partition, &mut batch, fx))?;
-    if !matches!(state, State::AwaitingConfirmation(..)) {
-        count_traffic(cx, &hosted, &batch);
-    }
-    Ok(state)
+    append.append_or_hold(&hosted, batch)
 }
 
-/// The part of an append that runs under the partition's lock.
+/// Tries again to append a batch that its leader has held.
+pub(super) fn retry_held(
+    cx: &Context,
+    (topic, index): (Allowed<&TopicImage>, PartitionIndex),
+    held: HeldBatch,
+    sequenced: Option<&SequencedBatch<'_>>,
+    options: AppendOptions,
+) -> Result<State, PartitionError> {
+    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
+    (hosted.admit(Acks::Leader)).map_err(PartitionError::Partition)?;
+    let append = Append {
+        cx,
+        topic: topic.with(topic.id),
+        index,
+        acks: Acks::Leader,
+        options,
+        now: cx.clock.now(),
+        guard: held.guard,
+        sequenced,
+        order: sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch)),
+    };
+    append.append_or_hold(&hosted, held.batch)
+}
+
+/// The append of a valid batch.
 struct Append<'a> {
     cx: &'a Context,
     topic: Allowed<TopicId>,
@@ -105,6 +127,36 @@ struct Append<'a> {
 }
 
 impl Append<'_> {
+    fn append_or_hold(
+        &self,
+        hosted: &Arc<Hosted>,
+        mut batch: ValidBatch,
+    ) -> Result<State, PartitionError> {
+        let state = match hosted.with(|partition, fx| self.run(partition, &mut batch, fx)) {
+            Err(PartitionError::Partition(error @ ProduceError::Held { since })) => {
+                let AppendOptions {
+                    received, deadline, ..
+                } = self.options;
+                let until = hold::refuse_at(since.min(received), deadline.since(received));
+                let guard = self.guard;
+                return match self.now.monotonic < until {
+                    true => Ok(State::Held(HeldBatch {
+                        batch,
+                        guard,
+                        until,
+                    })),
+                    false => Err(PartitionError::Partition(error)),
+                };
+            }
+            state => state?,
+        };
+        if !matches!(state, State::AwaitingConfirmation(..)) {
+            count_traffic(self.cx, hosted, &batch);
+        }
+        Ok(state)
+    }
+
+    /// The part that runs under the partition's lock.
     fn run(
         &self,
         partition: &mut Partition<AnyDir>,
@@ -114,6 +166,11 @@ impl Append<'_> {
         // Check again that the partition accepts writes. Its lock was released during validation,
         // so the leader epoch may have changed.
         (partition.admit(self.acks)).map_err(PartitionError::Partition)?;
+        if self.acks == Acks::Leader {
+            // The clock is read again, because the process may have been paused since.
+            let (holds, now) = (self.cx.membership.holds(), self.cx.clock.now().monotonic);
+            (partition.check_not_held(&holds.borrow(), now)).map_err(PartitionError::Partition)?;
+        }
         let verdict = self.sequenced.map_or(Verdict::ReportGap, |sequenced| {
             ordering::decide(BatchFacts {
                 library: self.cx.library,
@@ -169,6 +226,9 @@ impl Append<'_> {
         let awaits_flush = partition.awaits_only_flush(appended.until);
         if awaits_flush {
             (self.cx.pending_writes).add(self.topic, self.index, appended.until);
+        }
+        if self.acks == Acks::Leader {
+            partition.note_acknowledged_alone(appended.until);
         }
         match self.acks {
             Acks::All => {

@@ -188,6 +188,7 @@ mod tests {
                 let options = AppendOptions {
                     acks: None,
                     version,
+                    received: Monotonic::default(),
                     deadline: Monotonic::default(),
                 };
                 let found = error_for_version(error, options);

@@ -1,0 +1,229 @@
+//! Decides when a broker holds `acks=1` writes instead of appending them: while it may have been
+//! deposed, and while a change of leader is planned. Only a leader has such a write when it is
+//! acknowledged, so a successor could lack it.
+//!
+//! Invariant: a partition that was reported to the controller stays held until this broker has
+//! applied the outcome of the election, or until no controller has answered for [`OUTAGE_WAIT`].
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_metadata::rpc::HeartbeatReply;
+use kuorum_metadata::rpc::hold::{HoldReport, HoldRequest, HoldRequestId, Successors};
+use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
+
+/// How long a broker whose session may have lapsed waits for a controller. After that, the
+/// controllers are more likely down than electing, and writes go on.
+pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
+/// How long after the start of a hold its writes are refused. It exceeds [`OUTAGE_WAIT`], so that an
+/// outage of the controllers refuses none.
+const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
+/// How often [`Holds::tick`] is due while the session may have lapsed.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// A longer gap between two ticks means that the process was paused, and could not ask a controller.
+const MAX_TICK_GAP: Duration = Duration::from_secs(1);
+
+type Key = (TopicId, PartitionIndex);
+
+/// The holds of one broker process.
+#[derive(Clone, Debug, Default)]
+pub struct Holds {
+    session: Session,
+    /// Set until the replicas know of a fencing: its metadata offset, and when it was reported.
+    fenced: Option<(i64, Monotonic)>,
+    planned: BTreeMap<Key, Planned>,
+    request: Option<HoldRequestId>,
+    /// The metadata offset that the replicas have applied.
+    applied: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Session {
+    /// No controller has stated a session timeout. Older ones never do.
+    #[default]
+    Unknown,
+    /// Silence cannot get this broker fenced before `until`.
+    Valid { until: Monotonic },
+    /// The controller may have fenced this broker.
+    Lapsed { since: Monotonic, ticked: Monotonic },
+    /// No controller has answered for [`OUTAGE_WAIT`].
+    Outage,
+}
+
+#[derive(Clone, Debug)]
+struct Planned {
+    since: Monotonic,
+    /// The request that began this hold.
+    began_by: HoldRequestId,
+    /// Set once the controller no longer asks for the hold: the metadata offset that ends it.
+    ends_at: Option<i64>,
+    successors: Option<Successors>,
+}
+
+impl Holds {
+    /// Returns since when the `acks=1` writes to a partition are held, if they are.
+    #[must_use]
+    pub fn held_since(&self, key: Key, now: Monotonic) -> Option<Monotonic> {
+        let planned = (self.planned.get(&key)).filter(|_| self.session != Session::Outage);
+        let planned = planned.map(|planned| planned.since);
+        planned.into_iter().chain(self.in_doubt_since(now)).min()
+    }
+
+    #[cfg_attr(feature = "mutations", without(LapsedSessionAcknowledges => None))]
+    fn in_doubt_since(&self, now: Monotonic) -> Option<Monotonic> {
+        let lapsed = match self.session {
+            // After a pause, the queued writes may run before the tick does.
+            Session::Valid { until } => (now >= until).then_some(now),
+            Session::Lapsed { since, .. } => Some(since),
+            Session::Unknown | Session::Outage => None,
+        };
+        lapsed.or(self.fenced.map(|(_, since)| since))
+    }
+
+    /// Handles the reply to the latest heartbeat, which was `sent` at the given time.
+    pub fn on_reply(&mut self, sent: Monotonic, reply: &HeartbeatReply, now: Monotonic) {
+        let Some(request) = &reply.hold else {
+            *self = Self {
+                applied: self.applied,
+                ..Self::default()
+            };
+            return;
+        };
+        // A broker is unfenced only after it has applied its fencing, so a reply that says
+        // "unfenced" needs no wait for the metadata.
+        if reply.fenced {
+            let since = self.in_doubt_since(now).unwrap_or(now);
+            self.fenced = Some((request.metadata_offset, since));
+        }
+        if self.session == Session::Outage {
+            // Writes have been acknowledged since these holds began.
+            for planned in self.planned.values_mut() {
+                (planned.since, planned.began_by, planned.successors) = (now, request.id, None);
+            }
+        }
+        let until = sent + Duration::from_millis(request.session_ms);
+        self.session = Session::Valid { until };
+        self.request = Some(request.id);
+        self.follow(request, now);
+        self.on_applied(self.applied);
+    }
+
+    fn follow(&mut self, request: &HoldRequest, now: Monotonic) {
+        for ((topic_id, index), planned) in &mut self.planned {
+            let indexes = request.partitions.get(topic_id);
+            if !indexes.is_some_and(|indexes| indexes.contains(index)) {
+                planned.ends_at.get_or_insert(request.metadata_offset);
+            }
+        }
+        for (topic_id, indexes) in &request.partitions {
+            for index in indexes {
+                let planned = self.planned.entry((*topic_id, *index)).or_insert(Planned {
+                    since: now,
+                    began_by: request.id,
+                    ends_at: None,
+                    successors: None,
+                });
+                planned.ends_at = None;
+            }
+        }
+    }
+
+    /// Notes that the replicas have applied the metadata up to `offset`. Returns whether that ended
+    /// a hold.
+    #[cfg_attr(feature = "mutations", without(HoldEndsBeforeMetadata => let offset = i64::MAX))]
+    pub fn on_applied(&mut self, offset: i64) -> bool {
+        self.applied = offset;
+        let before = self.planned.len();
+        (self.planned).retain(|_, planned| planned.ends_at.is_none_or(|end| offset < end));
+        let knows_fencing = self.fenced.take_if(|(at, _)| *at <= offset).is_some();
+        knows_fencing || self.planned.len() < before
+    }
+
+    /// Measures how long no controller has answered. Returns whether that ended the holds.
+    pub fn tick(&mut self, now: Monotonic) -> bool {
+        let since = match self.session {
+            Session::Valid { until } if now >= until => now,
+            Session::Lapsed { since, ticked } => {
+                since + now.since(ticked).saturating_sub(MAX_TICK_GAP)
+            }
+            Session::Unknown | Session::Valid { .. } | Session::Outage => return false,
+        };
+        if now.since(since) < OUTAGE_WAIT {
+            self.session = Session::Lapsed { since, ticked: now };
+            return false;
+        }
+        self.session = Session::Outage;
+        true
+    }
+
+    /// Returns when [`Self::tick`] is due, unless a reply arrives first.
+    #[must_use]
+    pub fn next_tick(&self) -> Option<Monotonic> {
+        match self.session {
+            Session::Valid { until } => Some(until),
+            Session::Lapsed { ticked, .. } => Some(ticked + TICK_INTERVAL),
+            Session::Unknown | Session::Outage => None,
+        }
+    }
+
+    /// Returns the partitions whose successors the controller waits for, each with the request that
+    /// began its hold.
+    pub fn awaited(&self) -> impl Iterator<Item = (Key, HoldRequestId)> + '_ {
+        (self.open_holds()).map(|(key, planned)| (*key, planned.began_by))
+    }
+
+    fn open_holds(&self) -> impl Iterator<Item = (&Key, &Planned)> {
+        let in_force = self
+            .planned
+            .iter()
+            .take_while(|_| self.session != Session::Outage);
+        in_force.filter(|(_, planned)| planned.ends_at.is_none())
+    }
+
+    /// Stores the successors that were found for an item of [`Self::awaited`]. They are dropped if
+    /// that hold has ended since, because more writes may have been acknowledged. Returns whether
+    /// the next report has news.
+    pub fn set_successors(&mut self, item: (Key, HoldRequestId), successors: Successors) -> bool {
+        let (key, began_by) = item;
+        let planned = self.planned.get_mut(&key);
+        let Some(planned) = planned.filter(|planned| planned.began_by == began_by) else {
+            return false;
+        };
+        let successors = Some(successors).filter(|found| !found.replicas.is_empty());
+        let is_news = planned.successors != successors;
+        planned.successors = successors;
+        is_news
+    }
+
+    /// Returns what the next heartbeat reports.
+    #[must_use]
+    pub fn report(&self) -> HoldReport {
+        let mut report = HoldReport {
+            request: self.request,
+            ..HoldReport::default()
+        };
+        for ((topic_id, index), planned) in self.open_holds() {
+            if let Some(successors) = &planned.successors {
+                let partitions = report.partitions.entry(*topic_id).or_default();
+                partitions.insert(*index, successors.clone());
+            }
+        }
+        report
+    }
+}
+
+/// Returns when a write is refused whose partition has been held `since` the given time.
+///
+/// The wait is counted from the start of the hold, so that the requests that queue on a connection
+/// do not each wait in turn. It ends before the request's `timeout`, after which a client would
+/// send the batch again and both copies could be appended. Clients may leave that timeout at zero.
+#[must_use]
+pub fn refuse_at(since: Monotonic, timeout: Duration) -> Monotonic {
+    match timeout.is_zero() {
+        true => since + MAX_WRITE_WAIT,
+        false => since + MAX_WRITE_WAIT.min(timeout * 4 / 5),
+    }
+}

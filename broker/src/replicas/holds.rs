@@ -1,0 +1,106 @@
+//! Keeps the broker's holds on `acks=1` writes current, and finds the successors of the held
+//! partitions for its heartbeats. The rules are in [`kuorum_replication::hold`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_metadata::rpc::hold::Successors;
+use kuorum_partition::replica_set::Key;
+use kuorum_replication::hold::OUTAGE_WAIT;
+use kuorum_transport::Clock;
+use tokio::task::coop::consume_budget;
+use tracing::warn;
+
+use super::replica_manager::ReplicaManager;
+use crate::cluster::{Membership, MetadataCache};
+
+/// The bounds of the pause between two looks at the followers of the held partitions. Without a
+/// backlog, they need about one fetch.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct HoldWatch {
+    pub metadata: Arc<MetadataCache>,
+    pub membership: Arc<Membership>,
+    pub replicas: Arc<ReplicaManager>,
+    pub clock: Clock,
+}
+
+impl HoldWatch {
+    /// Runs until dropped.
+    pub(super) async fn run(self) {
+        let holds = self.membership.holds();
+        let (mut changes, mut applied) = (holds.subscribe(), self.metadata.subscribe());
+        let mut poll_interval = MIN_POLL_INTERVAL;
+        loop {
+            let offset = *applied.borrow_and_update();
+            holds.send_if_modified(|holds| holds.on_applied(offset));
+            if holds.send_if_modified(|holds| holds.tick(self.clock.now().monotonic)) {
+                warn!(
+                    waited = ?OUTAGE_WAIT,
+                    "no controller answers; taking acks=1 writes again, although another broker may lead"
+                );
+            }
+            let next_tick = changes.borrow_and_update().next_tick();
+            let next_poll = match self.find_successors().await {
+                true => {
+                    poll_interval = (poll_interval * 2).min(MAX_POLL_INTERVAL);
+                    Some(self.clock.now().monotonic + poll_interval / 2)
+                }
+                false => {
+                    poll_interval = MIN_POLL_INTERVAL;
+                    None
+                }
+            };
+            let due = next_tick.into_iter().chain(next_poll).min();
+            tokio::select! {
+                biased;
+                Ok(()) = changes.changed() => {}
+                Ok(()) = applied.changed() => {}
+                () = self.clock.sleep_until(due.unwrap_or_default()), if due.is_some() => {}
+            }
+        }
+    }
+
+    /// Reports new successors at once. Returns whether the controller waits for any.
+    async fn find_successors(&self) -> bool {
+        let holds = self.membership.holds();
+        let awaited: Vec<_> = holds.borrow().awaited().collect();
+        if awaited.is_empty() {
+            return false;
+        }
+        let mut found = Vec::new();
+        for (key, began_by) in awaited {
+            found.extend((self.successors(key)).map(|successors| ((key, began_by), successors)));
+            consume_budget().await;
+        }
+        let mut has_news = false;
+        holds.send_if_modified(|holds| {
+            for (item, successors) in found {
+                has_news |= holds.set_successors(item, successors);
+            }
+            // This ends no hold, so the held writes need not be woken.
+            false
+        });
+        if has_news {
+            self.membership.send_heartbeat();
+        }
+        true
+    }
+
+    fn successors(&self, (topic_id, index): Key) -> Option<Successors> {
+        // The image is read first, because it is published after its replicas have been created.
+        let image = self.metadata.image();
+        if let Some(hosted) = self.replicas.get(topic_id, index) {
+            // A locked partition is looked at again in the next poll.
+            return (!hosted.hangs())
+                .then(|| hosted.try_with(|partition, _| partition.successors()))??;
+        }
+        // A leader that could not open its log has no records to hand over.
+        let partition = image.partition(topic_id, index)?;
+        (partition.leader == Some(self.membership.id)).then(|| Successors {
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replicas.clone(),
+        })
+    }
+}

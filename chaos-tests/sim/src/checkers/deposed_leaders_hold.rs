@@ -1,0 +1,43 @@
+//! A leader that was replaced by a planned change, or because its session expired, acknowledges no
+//! more acks=1 writes. One that has stopped waiting for the controllers is exempt.
+
+use std::collections::BTreeMap;
+
+use kuorum_protocol::{BrokerId, LeaderEpoch};
+
+use super::{Checker, Event, PartitionNumber, Verdict};
+
+#[derive(Debug, Default)]
+pub struct DeposedLeadersHold {
+    /// The latest epoch in which each broker was deposed.
+    deposed: BTreeMap<(PartitionNumber, BrokerId), LeaderEpoch>,
+}
+
+impl Checker for DeposedLeadersHold {
+    fn name(&self) -> &'static str {
+        "deposed-leaders-hold"
+    }
+
+    fn on_event(&mut self, event: &Event) -> Verdict {
+        match event {
+            Event::Deposed {
+                partition,
+                broker,
+                leader_epoch,
+            } => _ = self.deposed.insert((*partition, *broker), *leader_epoch),
+            Event::AckedAlone {
+                partition,
+                broker,
+                leader_epoch,
+                last,
+                has_session: true,
+            } if self.deposed.get(&(*partition, *broker)) >= Some(leader_epoch) => {
+                return Err(format!(
+                    "partition {partition}: broker {broker} acknowledged offset {last} after epoch {leader_epoch} had ended"
+                ));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,249 @@
+//! The active controller's view of the partitions whose leaders hold `acks=1` writes for a planned
+//! change, and of the successors that those leaders have named.
+//!
+//! Invariant: a successor counts only while its leader is certain to hold. It was reported in
+//! response to what was then the latest request, that request is recent, and every reply since has asked for the
+//! hold. Nothing here is persisted, so a newly active controller asks again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::rpc::hold::{HoldReport, HoldRequestId, Successors};
+use kuorum_protocol::{BrokerId, ControllerEpoch, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
+
+use super::unverified::Key;
+
+/// How long an election waits for its successor. After that, a preferred election backs off, and
+/// any other change takes an equally suitable replica that has arrived.
+pub const ELECTION_WAIT: Duration = Duration::from_secs(1);
+/// How long after a request the report about it counts. A broker that hears no more holds for at
+/// least five seconds, which leaves three to commit the election.
+const REPORT_LIFETIME: Duration = Duration::from_secs(2);
+/// The bounds of the pause between two attempts of an automatic return. Each holds writes.
+const MIN_RETURN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_RETURN_BACKOFF: Duration = Duration::from_secs(30);
+
+/// The holds of all brokers. The default value waits for no broker.
+#[derive(Clone, Debug, Default)]
+pub struct Holds {
+    leaders: BTreeMap<BrokerId, Leader>,
+    requests_sent: u64,
+    /// The brokers that have yet to learn of a new hold.
+    to_prompt: BTreeSet<BrokerId>,
+    postponed_returns: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Leader {
+    /// Whether planned changes wait for this broker. Older brokers cannot hold.
+    is_awaited: bool,
+    /// The partitions that a drain, a shutdown or a reassignment is about to take from it.
+    required: BTreeSet<Key>,
+    /// The partitions that a command is about to take from it, each with the end of the wait.
+    commanded: BTreeMap<Key, Monotonic>,
+    returns: BTreeMap<Key, Return>,
+    /// The latest request, and when it was sent.
+    request: Option<(HoldRequestId, Monotonic)>,
+    /// The partitions in that request, each with the start of its hold.
+    held: BTreeMap<Key, Monotonic>,
+    successors: BTreeMap<Key, Successors>,
+    successors_expire: Monotonic,
+    heard_at: Monotonic,
+}
+
+/// An automatic preferred election that has yet to succeed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Return {
+    pub leader_epoch: LeaderEpoch,
+    pub preferred: BrokerId,
+    /// From this time on, the leader is asked to hold.
+    pub due: Monotonic,
+    backoff: Duration,
+}
+
+impl Return {
+    pub fn postpone(&mut self, now: Monotonic) {
+        self.due = now + self.backoff;
+        self.backoff = (self.backoff * 2).min(MAX_RETURN_BACKOFF);
+    }
+}
+
+impl Holds {
+    /// Returns the state of a newly active controller. It waits for every unfenced broker, until a
+    /// heartbeat shows that the broker cannot hold.
+    pub(super) fn after_activation(image: &MetadataImage) -> Self {
+        let awaited = Leader {
+            is_awaited: true,
+            ..Leader::default()
+        };
+        let unfenced = image.brokers().filter(|broker| !broker.fenced);
+        Self {
+            leaders: unfenced
+                .map(|broker| (broker.id, awaited.clone()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Records the report in a heartbeat from a broker's current incarnation.
+    pub(super) fn heard(&mut self, broker: BrokerId, report: Option<&HoldReport>, now: Monotonic) {
+        let leader = self.leaders.entry(broker).or_default();
+        leader.is_awaited = report.is_some_and(|report| !report.is_out_of_time);
+        leader.heard_at = now;
+        if let Some((report, (id, sent))) = report.zip(leader.request)
+            && report.request == Some(id)
+        {
+            leader.successors.clear();
+            leader.successors_expire = sent + REPORT_LIFETIME;
+            for (topic_id, partitions) in &report.partitions {
+                for (index, successors) in partitions {
+                    let key = (*topic_id, *index);
+                    if leader.held.contains_key(&key) {
+                        leader.successors.insert(key, successors.clone());
+                    }
+                }
+            }
+        }
+        self.expire(now);
+    }
+
+    /// Forgets the successors whose leaders may have stopped holding. Call this before any decision.
+    pub fn expire(&mut self, now: Monotonic) {
+        for leader in self.leaders.values_mut() {
+            if now >= leader.successors_expire {
+                leader.successors.clear();
+            }
+        }
+    }
+
+    /// Returns the id and the partitions of the request in the reply to a broker's heartbeat.
+    pub(super) fn next_request(
+        &mut self,
+        broker: BrokerId,
+        controller_epoch: ControllerEpoch,
+        now: Monotonic,
+    ) -> (HoldRequestId, BTreeMap<TopicId, BTreeSet<PartitionIndex>>) {
+        self.requests_sent += 1;
+        self.to_prompt.remove(&broker);
+        let id = HoldRequestId {
+            controller_epoch,
+            number: self.requests_sent,
+        };
+        let leader = self.leaders.entry(broker).or_default();
+        leader.request = Some((id, now));
+        leader.commanded.retain(|_, until| now < *until);
+        let returns = (leader.returns.iter()).filter(|(_, pending)| pending.due <= now);
+        let wanted = (leader.required.iter())
+            .chain(leader.commanded.keys())
+            .chain(returns.map(|(key, _)| key));
+        let since = |key: &Key| leader.held.get(key).copied().unwrap_or(now);
+        leader.held = wanted.map(|key| (*key, since(key))).collect();
+        (leader.successors).retain(|key, _| leader.held.contains_key(key));
+        let mut partitions: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (topic_id, index) in leader.held.keys() {
+            partitions.entry(*topic_id).or_default().insert(*index);
+        }
+        (id, partitions)
+    }
+
+    /// Whether a planned change must wait for this broker's report.
+    pub(super) fn awaits(&self, broker: BrokerId) -> bool {
+        (self.leaders.get(&broker)).is_some_and(|leader| leader.is_awaited)
+    }
+
+    /// Returns the replicas that can take over a partition from `broker`, which leads it in `epoch`.
+    pub(super) fn successors(&self, broker: BrokerId, key: Key, epoch: LeaderEpoch) -> &[BrokerId] {
+        let leader = self.leaders.get(&broker);
+        match leader.and_then(|leader| leader.successors.get(&key)) {
+            Some(successors) if successors.leader_epoch == epoch => &successors.replicas,
+            _ => &[],
+        }
+    }
+
+    /// Whether `broker` had held a partition for [`ELECTION_WAIT`] at its latest heartbeat.
+    pub(super) fn is_overdue(&self, broker: BrokerId, key: Key) -> bool {
+        self.leaders.get(&broker).is_some_and(|leader| {
+            let since = leader.held.get(&key);
+            since.is_some_and(|since| leader.heard_at.since(*since) >= ELECTION_WAIT)
+        })
+    }
+
+    /// Returns the leader that is to hold `key`, and has it prompted unless it already does.
+    fn asking(&mut self, broker: BrokerId, key: Key) -> &mut Leader {
+        let leader = self.leaders.entry(broker).or_default();
+        if !leader.held.contains_key(&key) {
+            self.to_prompt.insert(broker);
+        }
+        leader
+    }
+
+    /// Asks `broker` to hold a partition until [`Self::take_required`].
+    pub(super) fn require(&mut self, broker: BrokerId, key: Key) {
+        self.asking(broker, key).required.insert(key);
+    }
+
+    pub(super) fn take_required(&mut self, broker: BrokerId) -> BTreeSet<Key> {
+        std::mem::take(&mut self.leaders.entry(broker).or_default().required)
+    }
+
+    /// Asks `broker` to hold a partition for a command, at most `until` the given time.
+    pub(super) fn begin_command(&mut self, broker: BrokerId, key: Key, until: Monotonic) {
+        self.asking(broker, key).commanded.insert(key, until);
+    }
+
+    /// Undoes [`Self::begin_command`], unless a later command waits for the partition too.
+    pub(super) fn end_command(&mut self, broker: BrokerId, key: Key, until: Monotonic) {
+        let commanded = &mut self.leaders.entry(broker).or_default().commanded;
+        if commanded.get(&key) == Some(&until) {
+            commanded.remove(&key);
+        }
+    }
+
+    /// Plans an automatic return from `broker`. Returns `false` if it is planned already.
+    pub(super) fn plan_return(
+        &mut self,
+        broker: BrokerId,
+        key: Key,
+        leader_epoch: LeaderEpoch,
+        preferred: BrokerId,
+    ) -> bool {
+        let known = (self.leaders.get(&broker)).and_then(|leader| leader.returns.get(&key));
+        if known
+            .is_some_and(|known| (known.leader_epoch, known.preferred) == (leader_epoch, preferred))
+        {
+            return false;
+        }
+        let pending = Return {
+            leader_epoch,
+            preferred,
+            due: Monotonic::default(),
+            backoff: MIN_RETURN_BACKOFF,
+        };
+        self.asking(broker, key).returns.insert(key, pending);
+        true
+    }
+
+    pub(super) fn returns_mut(&mut self, broker: BrokerId) -> &mut BTreeMap<Key, Return> {
+        &mut self.leaders.entry(broker).or_default().returns
+    }
+
+    /// Whether an automatic return has yet to succeed.
+    pub fn has_returns(&self) -> bool {
+        (self.leaders.values()).any(|leader| !leader.returns.is_empty())
+    }
+
+    pub(super) fn count_postponed_return(&mut self) {
+        self.postponed_returns += 1;
+    }
+
+    /// Returns how many automatic returns have backed off since the previous call.
+    pub fn take_postponed_returns(&mut self) -> usize {
+        std::mem::take(&mut self.postponed_returns)
+    }
+
+    /// Returns the brokers that should send a heartbeat at once, because its reply has a new hold.
+    pub fn take_prompts(&mut self) -> BTreeSet<BrokerId> {
+        std::mem::take(&mut self.to_prompt)
+    }
+}
