@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kuorum_metadata::rpc::hold::Successors;
 use kuorum_partition::replica_set::Key;
+use kuorum_protocol::LeaderEpoch;
 use kuorum_replication::hold::OUTAGE_WAIT;
 use kuorum_transport::Clock;
 use tokio::task::coop::consume_budget;
@@ -94,13 +95,14 @@ impl HoldWatch {
         if let Some(hosted) = self.replicas.get(topic_id, index) {
             // A locked partition is looked at again in the next poll.
             return (!hosted.hangs())
-                .then(|| hosted.try_with(|partition, _| partition.successors()))??;
+                .then(|| hosted.try_with(|partition, _| partition.successors()))?;
         }
-        // A leader that could not open its log has no records to hand over.
-        let partition = image.partition(topic_id, index)?;
-        (partition.leader == Some(self.membership.id)).then(|| Successors {
-            leader_epoch: partition.leader_epoch,
-            replicas: partition.replicas.clone(),
+        // Without a log, there are no records to hand over.
+        let partition = image.partition(topic_id, index);
+        Some(Successors {
+            leader_epoch: partition
+                .map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch),
+            replicas: image.brokers().map(|broker| broker.id).collect(),
         })
     }
 }

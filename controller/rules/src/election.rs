@@ -216,8 +216,12 @@ pub(super) fn may_take_over(
     successor: BrokerId,
 ) -> bool {
     awaited_leader(image, soft, key, partition).is_none_or(|leader| {
-        let successors = soft.holds.successors(leader, key, partition.leader_epoch);
-        successor == leader || successors.contains(&successor)
+        // A broker that is stuck on old metadata may never learn of its epoch. Replacing it is then
+        // the only way to make the partition available.
+        let named = soft.holds.successors(leader, key).filter(|named| {
+            named.leader_epoch == partition.leader_epoch || soft.impairments().lags_metadata(leader)
+        });
+        successor == leader || named.is_some_and(|named| named.replicas.contains(&successor))
     })
 }
 

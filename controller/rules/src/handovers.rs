@@ -169,8 +169,7 @@ fn hand_over(
     key: Key,
 ) -> Vec<MetadataRecord> {
     let change = find(image, key).and_then(|(topic, partition)| {
-        let successors = soft.holds.successors(broker, key, partition.leader_epoch);
-        let may_be_due = !successors.is_empty() || !soft.holds.awaits(broker);
+        let may_be_due = soft.holds.successors(broker, key).is_some() || !soft.holds.awaits(broker);
         may_be_due.then(|| next_change(image, soft, topic, key.1, partition))?
     });
     let Some(change) = change else {

@@ -152,13 +152,9 @@ impl Holds {
         (self.leaders.get(&broker)).is_some_and(|leader| leader.is_awaited)
     }
 
-    /// Returns the replicas that can take over a partition from `broker`, which leads it in `epoch`.
-    pub(super) fn successors(&self, broker: BrokerId, key: Key, epoch: LeaderEpoch) -> &[BrokerId] {
-        let leader = self.leaders.get(&broker);
-        match leader.and_then(|leader| leader.successors.get(&key)) {
-            Some(successors) if successors.leader_epoch == epoch => &successors.replicas,
-            _ => &[],
-        }
+    /// Returns the replicas that `broker` has named as able to take over a partition.
+    pub(super) fn successors(&self, broker: BrokerId, key: Key) -> Option<&Successors> {
+        self.leaders.get(&broker)?.successors.get(&key)
     }
 
     /// Whether `broker` had held a partition for [`ELECTION_WAIT`] at its latest heartbeat.

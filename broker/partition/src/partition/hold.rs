@@ -25,23 +25,20 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Returns the replicas that have every record that was acknowledged with `acks=1`, or `None`
-    /// if the metadata does not make this replica the leader.
+    /// Returns the replicas that have every record that was acknowledged with `acks=1`, as of the
+    /// leader epoch that this replica knows.
     #[must_use]
-    pub fn successors(&self) -> Option<Successors> {
+    pub fn successors(&self) -> Successors {
         let me = self.identity.me;
-        if self.known.leader != Some(me) {
-            return None;
-        }
-        // A replica that cannot act as the leader serves no follower, so waiting gains nothing.
+        // A replica that does not act as the leader serves no follower, so waiting gains nothing.
         let has_all = |replica: BrokerId| {
             (self.leader()).is_none_or(|leader| self.has_reached_handover(leader, replica))
         };
         let replicas = self.known.replicas.iter().copied();
-        Some(Successors {
+        Successors {
             leader_epoch: self.known.leader_epoch,
             replicas: replicas.filter(|id| *id != me && has_all(*id)).collect(),
-        })
+        }
     }
 
     /// A replica that lacks records below the high watermark is never elected cleanly, so it need

@@ -7,8 +7,8 @@ use kuorum_metadata::command::{
 };
 use kuorum_metadata::rpc::HeartbeatRequest;
 use kuorum_metadata::rpc::hold::{HoldReport, HoldRequest, Successors};
-use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, LeaderEpoch};
 use kuorum_rules::handovers::{self, PendingCommand};
 use kuorum_rules::leaders;
 
@@ -124,6 +124,29 @@ fn a_report_counts_only_while_its_leader_is_certain_to_hold() {
         meanwhile(&mut world);
         send(&mut world, &heartbeat);
         assert_eq!(leader(&world), expected, "{when}");
+    }
+}
+
+#[test]
+fn a_report_about_an_earlier_epoch_counts_only_if_its_broker_is_stuck_on_old_metadata() {
+    let mut world = world();
+    let stuck_at = world.image.offset();
+    world.command(&DRAIN);
+    let mut request = ask(&mut world);
+    for expected in [1, 1, 1, 1, 1, 2] {
+        let mut heartbeat = naming(&world, &request, "2,3");
+        heartbeat.metadata_offset = stuck_at;
+        let report = heartbeat.hold.as_mut().unwrap();
+        for named in report
+            .partitions
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+        {
+            named.leader_epoch = LeaderEpoch::UNKNOWN;
+        }
+        request = send(&mut world, &heartbeat);
+        assert_eq!(leader(&world), expected);
+        world.pass(1_000);
     }
 }
 

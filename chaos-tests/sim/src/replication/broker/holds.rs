@@ -30,8 +30,7 @@ impl World {
         let mut has_news = false;
         for item @ (key, _) in process.holds.awaited().collect::<Vec<_>>() {
             let hosted = process.replicas.get(key);
-            if let Some(successors) = hosted.and_then(|hosted| hosted.lock().partition.successors())
-            {
+            if let Some(successors) = hosted.map(|hosted| hosted.lock().partition.successors()) {
                 has_news |= process.holds.set_successors(item, successors);
             }
         }

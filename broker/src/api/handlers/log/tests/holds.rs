@@ -103,7 +103,7 @@ async fn a_successor_needs_only_the_records_that_were_acknowledged_alone() {
     let broker = leader_of(&[1, 2]).await;
     let (cx, follower) = (broker.client(), broker.internal());
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
-    let successors = || hosted.with(|partition, _| partition.successors().unwrap().replicas);
+    let successors = || hosted.with(|partition, _| partition.successors().replicas);
     drop(produce(&cx, request(-1), PRODUCE).await);
     assert_eq!(successors(), [BrokerId(2)]);
     for acks in [1, -1] {
