@@ -239,7 +239,7 @@ faults-mutations: shells-build ## cases with one fix removed at a time: each tim
 	$(WITHOUT) TermsProveHistory 'stale/snapshots/*'
 	$(WITHOUT) LastReplicaUnchecked 'disk/last-replica/*'
 	$(WITHOUT) LookupsInDeadlines lookups/5s/active
-	$(CARGO_TEST) --lib -- --ignored $(STORAGE_MUTATIONS)
+	$(CARGO_TEST) --lib -- --ignored $(STORAGE_MUTATIONS) quorum::tests::degraded::mutation_
 
 .PHONY: sim-build suite-build
 TEST_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum-server kuorum harness sim sim-shells)

@@ -446,6 +446,20 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    /// See [`Leader::on_hung_followers`].
+    pub fn on_hung_followers(
+        &mut self,
+        hung: &Replicas,
+        syncs_in_time: bool,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) {
+        if let Role::Leader(leader) = &mut self.role {
+            let step = leader.on_hung_followers(hung, syncs_in_time, now.monotonic);
+            self.after(step, fx);
+        }
+    }
+
     /// Updates the replication settings.
     pub fn set_settings(&mut self, terms: ReplicationSettings, now: Now, fx: &mut Effects<T>) {
         self.terms = terms;

@@ -120,8 +120,9 @@ pub struct IsrProposal {
     /// The leader's recovery state after an unclean election (KIP-704). It is always `Recovered`,
     /// because a leader proposes ISR changes only once its log is usable.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Tells the controller whether commits have resumed since it last replaced a stalled leader.
-    pub high_watermark: Offset,
+    /// The high watermark, if the leader's records reach no follower. The controller may then
+    /// replace the leader, unless nothing has been committed since it last did so.
+    pub stalled_at: Option<Offset>,
 }
 
 /// The outcome of an ISR change that the leader proposed to the controller.
@@ -270,7 +271,7 @@ impl IsrState {
         &mut self,
         pending: Isr,
         leader_epoch: LeaderEpoch,
-        high_watermark: Offset,
+        stalled_at: Option<Offset>,
         broker_epoch: impl Fn(BrokerId) -> BrokerEpoch,
     ) -> IsrProposal {
         assert!(!self.isr.is_pending(), "one change is in flight at a time");
@@ -285,7 +286,7 @@ impl IsrState {
                 .map(|broker| (broker, broker_epoch(broker)))
                 .collect(),
             leader_recovery_state: LeaderRecoveryState::Recovered,
-            high_watermark,
+            stalled_at,
         };
         self.next_number += 1;
         self.isr = pending;

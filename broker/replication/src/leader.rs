@@ -18,6 +18,7 @@ use crate::acks::{self, Acks, Completion};
 use crate::assignment::{Assignment, Durability, Registration, ReplicationSettings};
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
+use crate::stall::{LagCause, StallWatch};
 
 /// The minimum interval between two leadership checks, in which the leader proposes its unchanged
 /// ISR to the controller to confirm that it still leads. Only one ISR proposal can be in flight, so
@@ -80,11 +81,14 @@ pub struct Leader {
     followers: BTreeMap<BrokerId, FollowerProgress>,
     /// The replicas whose disks were full at the latest fetch.
     full: Replicas,
+    /// The followers whose disks are hung although their directories are online.
+    hung: Replicas,
     registrations: BTreeMap<BrokerId, Registration>,
     settings: ReplicationSettings,
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
+    stall: StallWatch,
     /// Whether, at the last tick, an unanswered proposal kept a lagging follower from being removed.
     is_shrink_blocked: bool,
     /// The in-sync followers that this broker cannot reach, until they fetch or the controller
@@ -133,11 +137,13 @@ impl Leader {
             isr: IsrState::new(assignment, first_proposal),
             followers: BTreeMap::new(),
             full: Replicas::new(),
+            hung: Replicas::new(),
             registrations: assignment.registrations.clone(),
             settings,
             ends,
             high_watermark,
             next_lag_check: now + settings.replica_lag_time_max / 2,
+            stall: StallWatch::waiting_since(now),
             is_shrink_blocked: false,
             unreachable: Replicas::new(),
             to_confirm: None,
@@ -287,6 +293,12 @@ impl Leader {
             ends.log_end,
             self.ends.log_end
         );
+        let had_all = |(broker, progress): (&BrokerId, &FollowerProgress)| {
+            progress.log_end() == Some(self.ends.log_end) && self.isr().committed().contains(broker)
+        };
+        if self.followers.iter().any(had_all) {
+            self.stall = StallWatch::waiting_since(now);
+        }
         self.ends = ends;
         self.stepped(now, None)
     }
@@ -317,7 +329,13 @@ impl Leader {
             .followers
             .get_mut(&broker)
             .ok_or(FetchRefused::NotAReplica)?;
+        let has_advanced = progress.log_end().is_some_and(|end| end < from);
         progress.on_fetch(now, broker_epoch, from, leader_end);
+        if has_advanced && self.isr.isr.committed().contains(&broker) {
+            let lag_time = self.settings.replica_lag_time_max;
+            let is_lagging = !progress.is_caught_up(now, self.ends.log_end, lag_time);
+            self.stall.advanced(is_lagging, now);
+        }
         self.unreachable.remove(&broker);
         let proposal = self
             .propose_recovered(now)
@@ -361,6 +379,25 @@ impl Leader {
         }
         let (isr, leaving) = (isr.clone(), isr & &self.full);
         Some(self.propose(Isr::Shrinking { isr, leaving }))
+    }
+
+    /// Records which followers' disks are hung. If this broker's own disk `syncs_in_time`, proposes
+    /// removing as many of them from the ISR as `min.insync.replicas` allows.
+    #[cfg_attr(feature = "mutations", without(HungFollowerStays => Step::default()))]
+    pub fn on_hung_followers(
+        &mut self,
+        hung: &Replicas,
+        syncs_in_time: bool,
+        now: Monotonic,
+    ) -> Step {
+        self.hung.clone_from(hung);
+        self.hung.remove(&self.me);
+        let isr = self.isr().committed().clone();
+        let spare = isr.len().saturating_sub(self.min_isr());
+        let leaving: Replicas = isr.intersection(&self.hung).copied().take(spare).collect();
+        let is_due = syncs_in_time && !leaving.is_empty() && self.isr.may_propose(now);
+        let proposal = is_due.then(|| self.propose(Isr::Shrinking { isr, leaving }));
+        self.stepped(now, proposal)
     }
 
     /// Returns whether `broker` has registered again with a broker epoch newer than `broker_epoch`,
@@ -558,7 +595,15 @@ impl Leader {
             return None;
         }
         let isr = self.isr.isr.committed().clone();
-        Some(self.propose(Isr::Shrinking { isr, leaving }))
+        let stops_writes =
+            leaving.len() + 1 == isr.len() && (2..=isr.len()).contains(&self.min_isr());
+        let stalled_at = match self.stall.cause(self.settings.replica_lag_time_max, now) {
+            LagCause::Stall if stops_writes => Some(self.high_watermark),
+            // The shrink would leave no follower to hand over to, so it waits for the next check.
+            LagCause::Unknown if stops_writes => return None,
+            _ => None,
+        };
+        Some(self.propose_with(Isr::Shrinking { isr, leaving }, stalled_at))
     }
 
     /// After an unclean election, builds the proposal that tells the controller that this leader
@@ -618,9 +663,11 @@ impl Leader {
 
     /// Returns whether the controller would accept the follower into the ISR. Its broker must be
     /// registered, neither fenced nor shutting down, and must not have restarted since its last
-    /// fetch. Its log directory must be online, and not full unless the ISR is too small.
+    /// fetch. Its log directory must be online, and neither full nor hung unless the ISR is too
+    /// small.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
-        if self.full.contains(&broker) && self.isr().committed().len() >= self.min_isr() {
+        let is_impaired = self.full.contains(&broker) || self.hung.contains(&broker);
+        if is_impaired && self.isr().committed().len() >= self.min_isr() {
             return false;
         }
         self.registrations.get(&broker).is_some_and(|registration| {
@@ -628,15 +675,19 @@ impl Leader {
         })
     }
 
+    fn propose(&mut self, pending: Isr) -> IsrProposal {
+        self.propose_with(pending, None)
+    }
+
     /// Builds an ISR proposal. Each follower is listed with the broker epoch from its last fetch,
     /// rather than the one in the metadata, so that the controller can reject a follower that has
     /// restarted since (KIP-903).
     #[cfg_attr(feature = "mutations", without(
-        JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, self.high_watermark, |broker| {
+        JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, stalled_at, |broker| {
             self.registrations.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
         })
     ))]
-    fn propose(&mut self, pending: Isr) -> IsrProposal {
+    fn propose_with(&mut self, pending: Isr, stalled_at: Option<Offset>) -> IsrProposal {
         let me = self.me;
         let own = self
             .registrations
@@ -646,7 +697,7 @@ impl Leader {
             });
         let followers = &self.followers;
         self.isr
-            .propose(pending, self.leader_epoch, self.high_watermark, |broker| {
+            .propose(pending, self.leader_epoch, stalled_at, |broker| {
                 if broker == me {
                     return own;
                 }

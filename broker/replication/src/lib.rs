@@ -23,6 +23,7 @@ pub mod hold;
 pub mod loading;
 pub mod mirror;
 pub mod pacing;
+mod stall;
 
 pub mod waiters;
 

@@ -13,7 +13,9 @@ use futures_util::StreamExt;
 use kuorum_metadata::LogStates;
 use kuorum_metadata::config_def::File;
 use kuorum_metadata::record::Listener;
-use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
+use kuorum_metadata::rpc::condition::{
+    Condition, DiskCondition, DiskOrders, MAX_DAMAGED, SyncStatus,
+};
 use kuorum_metadata::rpc::hold::{HEARTBEAT_PROMPT, HoldReport};
 use kuorum_metadata::rpc::presence::ClockSkew;
 use kuorum_metadata::rpc::unverified::UnverifiedLogs;
@@ -61,6 +63,7 @@ pub struct Membership {
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     condition: Mutex<Condition>,
     holds: watch::Sender<Holds>,
+    disk_orders: watch::Sender<Option<DiskOrders>>,
     clock_skew: Mutex<ClockSkew>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
@@ -90,6 +93,7 @@ impl Membership {
             hanging: Mutex::default(),
             condition: Mutex::default(),
             holds: watch::Sender::default(),
+            disk_orders: watch::Sender::new(None),
             clock_skew: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
@@ -180,6 +184,28 @@ impl Membership {
     /// Sets the other brokers that do not answer this one.
     pub fn set_unreachable(&self, brokers: BTreeSet<BrokerId>) {
         self.condition.lock().unreachable = brokers;
+    }
+
+    /// Sets the leaders from which this broker fetches as much as it can.
+    pub fn set_saturated(&self, leaders: BTreeSet<BrokerId>) {
+        self.condition.lock().saturated = leaders;
+    }
+
+    /// Sets how the log directories respond. Returns whether that has changed.
+    pub fn set_syncs(&self, syncs: &BTreeMap<DirectoryId, SyncStatus>) -> bool {
+        std::mem::replace(&mut self.condition.lock().syncs, syncs.clone()) != *syncs
+    }
+
+    /// Returns a watch on what the latest heartbeat's response said about disks. It holds `None`
+    /// before the first response, and under an older controller.
+    pub fn disk_orders(&self) -> watch::Receiver<Option<DiskOrders>> {
+        self.disk_orders.subscribe()
+    }
+
+    pub(crate) fn set_disk_orders(&self, orders: Option<DiskOrders>) {
+        if *self.disk_orders.borrow() != orders {
+            self.disk_orders.send_replace(orders);
+        }
     }
 
     /// Sets the condition of a log directory's disk. Becoming full is reported at once.
@@ -494,6 +520,7 @@ impl Lifecycle {
                     let now = self.clock.now().monotonic;
                     (self.membership.holds)
                         .send_modify(|holds| holds.on_reply(sent_at, &reply, now));
+                    self.membership.set_disk_orders(reply.disks);
                     if reply.fenced == self.membership.is_unfenced() {
                         info!(
                             broker_epoch = epoch.0,

@@ -131,6 +131,7 @@ fn beat(fenced: bool, may_shut_down: bool) -> Reply<HeartbeatReply> {
         caught_up: true,
         may_shut_down,
         hold: None,
+        disks: None,
     })
 }
 

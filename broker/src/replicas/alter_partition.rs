@@ -126,7 +126,7 @@ async fn send_proposals(
             partition_epoch: proposal.partition_epoch,
             new_isr: proposal.new_isr.clone(),
             leader_recovery_state: proposal.leader_recovery_state,
-            high_watermark: Some(proposal.high_watermark),
+            high_watermark: proposal.stalled_at,
         })
         .collect();
     let request = AlterPartitionRequest {
@@ -152,7 +152,9 @@ async fn send_proposals(
 fn cause(grows: Ordering) -> &'static str {
     match grows {
         Ordering::Greater => "a follower has caught up",
-        Ordering::Less => "a follower is full, or behind for longer than replica.lag.time.max.ms",
+        Ordering::Less => {
+            "a follower's disk is full or hung, or it lags beyond replica.lag.time.max.ms"
+        }
         Ordering::Equal => "the leader has recovered after an unclean election",
     }
 }

@@ -1,4 +1,4 @@
-//! Detects when a disk hangs and when it recovers.
+//! Detects when a disk hangs and when it recovers, and decides how its directory is used meanwhile.
 //!
 //! This module does no I/O and reads no clock. The caller checks each disk periodically, and
 //! durations are measured by counting those checks. A process that was paused as a whole therefore
@@ -6,6 +6,8 @@
 
 use std::collections::HashMap;
 use std::time::Duration;
+
+use kuorum_metadata::rpc::condition::{HangVerdict, SyncStatus};
 
 /// The interval between checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -18,6 +20,17 @@ const CHECKS_PER_OPERATION: u32 = 11;
 /// it.
 const CHECKS_UNTIL_HUNG: u32 = 20;
 
+/// A sync shows for this many checks (3 s) that the disk works. That is less than a hang takes to
+/// detect, so a sync from before a shared slowdown is no evidence against another disk.
+const CHECKS_IN_TIME: u32 = 12;
+
+/// A disk counts as late for twice as long as its late operation took, up to this many checks
+/// (30 s). When shared storage recovers, the other disks need that time to complete theirs.
+const MAX_LATE_CHECKS: u32 = 120;
+
+/// A disk is probed, if at all, after this many checks without a sync in time.
+const CHECKS_UNTIL_PROBE: u32 = 4;
+
 /// The hang detector for one log directory's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
@@ -28,6 +41,42 @@ pub struct DiskWatch {
     /// For how many periodic checks the disk has had operations that are taking too long.
     hung_checks: u32,
     hangs: bool,
+    /// The number of checks since a sync last completed in time, if one has.
+    since_in_time: Option<u32>,
+    /// For how many more checks the disk counts as late.
+    late_checks: u32,
+}
+
+/// How a log directory is used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Usage {
+    #[default]
+    Normal,
+    /// The disk is hung. Only the replicas that are still in the ISR are served, and neither
+    /// metadata changes nor background work wait for it.
+    Restricted,
+    /// The disk is hung, nothing on it is served, and heartbeats report it as offline.
+    Offline,
+}
+
+impl Usage {
+    /// Returns the usage that follows from a disk's status and the controller's verdict on it.
+    #[must_use]
+    pub fn next(
+        self,
+        status: SyncStatus,
+        verdict: Option<HangVerdict>,
+        is_listed_online: bool,
+    ) -> Self {
+        match (status, verdict) {
+            // Until the metadata lists the directory as offline, the controllers may not have
+            // started the new leader epochs that its partitions need.
+            _ if self == Self::Offline && is_listed_online => self,
+            (SyncStatus::Hung, Some(HangVerdict::Dispensable)) => Self::Offline,
+            (SyncStatus::Hung, Some(HangVerdict::Needed) | None) => self.max(Self::Restricted),
+            _ => Self::Normal,
+        }
+    }
 }
 
 impl DiskWatch {
@@ -46,7 +95,14 @@ impl DiskWatch {
         let seen = |number: &u64| (*number, self.seen.get(number).map_or(1, |seen| seen + 1));
         self.seen = under_way.iter().map(seen).collect();
         let oldest = self.seen.values().copied().max().unwrap_or(0);
+        self.since_in_time = match in_time {
+            0 => self.since_in_time.map(|checks| checks.saturating_add(1)),
+            _ => Some(0),
+        };
+        self.late_checks = self.late_checks.saturating_sub(1);
         if hung(&oldest) {
+            self.late_checks =
+                (self.late_checks).max(oldest.saturating_mul(2).min(MAX_LATE_CHECKS));
             self.hung_checks = self.hung_checks.max(CHECKS_PER_OPERATION - 1) + 1;
         } else if in_time > 0 {
             self.hung_checks = 0;
@@ -67,6 +123,30 @@ impl DiskWatch {
             false => self.hung_checks >= CHECKS_UNTIL_HUNG,
         };
         self.hangs
+    }
+
+    /// Returns what the checks so far have shown.
+    pub fn status(&self) -> SyncStatus {
+        if self.hangs {
+            SyncStatus::Hung
+        } else if self.late_checks > 0 {
+            SyncStatus::Late
+        } else if self.has_synced_within(CHECKS_IN_TIME) {
+            SyncStatus::InTime
+        } else {
+            SyncStatus::Idle
+        }
+    }
+
+    /// Whether another sync would show something: none has just completed in time, and no operation
+    /// is overdue.
+    pub fn needs_probe(&self) -> bool {
+        !self.has_synced_within(CHECKS_UNTIL_PROBE)
+            && self.seen.values().all(|seen| *seen < CHECKS_PER_OPERATION)
+    }
+
+    fn has_synced_within(&self, checks: u32) -> bool {
+        self.since_in_time.is_some_and(|since| since < checks)
     }
 }
 
@@ -99,6 +179,60 @@ mod tests {
         for (each, after) in rows {
             let found = hangs_after(Duration::from_millis(each), 1_000);
             assert_eq!(found, after, "syncs of {each} ms");
+        }
+    }
+
+    #[test]
+    fn only_a_recent_sync_without_late_ones_shows_that_a_disk_works() {
+        // Each character is a second in which syncs complete (s), nothing happens (.), or one
+        // operation lasts (-). Below it is the status: InTime, idle (.), Late or Hung.
+        for (seconds, expected) in [
+            ("..s....", "..TTT.."),
+            ("s--ss", "TTTTT"),
+            ("s---sssssss", "TTTLLLLLLTT"),
+            ("s------..ssssssssss", "TTTLLHHHHLLLLLLLLLT"),
+        ] {
+            let (mut watch, mut completed, mut was_waiting) = (DiskWatch::default(), 0, false);
+            let statuses = seconds.chars().map(|second| {
+                for _ in 0..4 {
+                    let is_waiting = second == '-';
+                    let ended = std::mem::replace(&mut was_waiting, is_waiting) && !is_waiting;
+                    completed += u64::from(second == 's' || ended);
+                    watch.check(if is_waiting { &[1] } else { &[] }, completed);
+                }
+                match watch.status() {
+                    SyncStatus::InTime => 'T',
+                    SyncStatus::Idle => '.',
+                    SyncStatus::Late => 'L',
+                    SyncStatus::Hung => 'H',
+                }
+            });
+            assert_eq!(String::from_iter(statuses), expected, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn a_hung_directory_goes_offline_only_if_it_is_dispensable() {
+        use HangVerdict::{Dispensable, Needed, Shared};
+        use SyncStatus::{Hung, Late};
+        use Usage::{Normal, Offline, Restricted};
+        for row @ (before, status, verdict, is_listed_online, after) in [
+            (Normal, Late, Some(Dispensable), true, Normal),
+            (Normal, Hung, None, true, Restricted),
+            (Restricted, Hung, Some(Shared), true, Normal),
+            (Restricted, Hung, Some(Needed), true, Restricted),
+            (Restricted, Hung, Some(Dispensable), true, Offline),
+            (Restricted, Late, Some(Needed), true, Normal),
+            (Offline, Hung, None, false, Offline),
+            (Offline, Hung, Some(Shared), false, Normal),
+            (Offline, Late, None, true, Offline),
+            (Offline, Late, None, false, Normal),
+        ] {
+            assert_eq!(
+                before.next(status, verdict, is_listed_online),
+                after,
+                "{row:?}"
+            );
         }
     }
 

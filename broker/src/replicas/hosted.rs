@@ -97,6 +97,9 @@ pub struct Hosted {
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
     pub(super) pulse: Arc<DiskActivity>,
+    /// Whether the replica is served even if its disk is hung, because it is still in the ISR and
+    /// no operation blocks its lock.
+    pub(super) outlasts_hang: AtomicBool,
     pub(super) sinks: Arc<EffectSinks>,
 }
 
@@ -167,9 +170,10 @@ impl Hosted {
         &self.disk_threads
     }
 
-    /// Whether this replica's disk is hung. If so, any call into the partition may block.
+    /// Whether this replica is out of use because its disk is hung. If so, any call into the
+    /// partition may block.
     pub fn hangs(&self) -> bool {
-        self.pulse.is_hung()
+        self.pulse.is_hung() && !self.outlasts_hang.load(Ordering::Relaxed)
     }
 
     /// Returns the tracker of the free space on this replica's disk.

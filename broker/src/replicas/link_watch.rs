@@ -1,7 +1,8 @@
 //! Finds the brokers that this one cannot reach, for its heartbeats and the partitions it leads.
 //!
-//! A recent response to a fetch shows that a link works. Other brokers are probed, because one that
-//! has handed over its leaderships is no longer fetched from.
+//! Any recent bytes of a response to a fetch show that a link works. Other brokers are probed,
+//! because one that has handed over its leaderships is no longer fetched from. Heartbeats also name
+//! the leaders whose links are saturated, because probes and records queue there without any fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ impl LinkWatch {
                             probes.push(self.probe(broker.id, broker.epoch));
                         }
                     }
+                    self.membership.set_saturated(self.replicas.saturated());
                     self.notify_leaders(&failures).await;
                 }
                 Ok(()) = applied.changed(), if !failures.is_empty() => {}
@@ -85,7 +87,7 @@ impl LinkWatch {
         }
     }
 
-    /// Whether `broker` is an active peer that has answered no fetch for `period`.
+    /// Whether `broker` is an active peer from which no fetcher has received anything for `period`.
     fn is_in_doubt(&self, broker: BrokerId, period: Duration) -> bool {
         broker != self.membership.id
             && self.metadata.image().is_active(broker)

@@ -16,6 +16,7 @@
 //! ```
 
 mod pool;
+mod reachability;
 mod response;
 mod session;
 
@@ -39,7 +40,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offs
 use kuorum_replication::fetch_class::FetchClass;
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
-use kuorum_transport::{Backoff, BrokerDialer, CallError, Clock, Connection, Watch};
+use kuorum_transport::{Backoff, BrokerDialer, CallError, Clock, Connection};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -53,6 +54,7 @@ use kuorum_partition::Partition;
 use kuorum_partition::replica_set::Key;
 pub(crate) use pool::FetcherId;
 pub use pool::Fetchers;
+use reachability::{InFlight, Reachability};
 use response::{FetchedPartition, ResponseHandler, failure, size_of_records};
 use session::FetcherSession;
 
@@ -116,11 +118,6 @@ pub struct FetchLimits {
     pub own_threads: bool,
 }
 
-/// How long Metadata requests wait for a new leader, after this broker loses its connection to the
-/// old one. This is normally enough time for the controllers to fence a dead leader. The time is
-/// limited because the leader may be healthy and unreachable only from this broker.
-const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
-
 /// State shared between a fetcher task and the code that assigns partitions to it.
 #[derive(Debug)]
 struct Shared {
@@ -132,41 +129,6 @@ struct Shared {
     fetches: Mutex<FetcherSession<Arc<Hosted>>>,
     address: Arc<Mutex<String>>,
     reachability: Mutex<Reachability>,
-}
-
-/// A leader's reachability, judged by connection failures. Slow responses do not count, because a
-/// slow disk can cause them.
-#[derive(Debug, Default)]
-struct Reachability {
-    /// The connection that carried the last response.
-    last: Option<Watch>,
-    /// The time at which the last response arrived.
-    heard: Option<Instant>,
-    /// The time at which connections started to break or be refused.
-    lost: Option<Instant>,
-}
-
-impl Reachability {
-    fn responded(&mut self, over: Option<&Connection>) {
-        self.last = over.map(Connection::watch);
-        self.heard = Some(Instant::now());
-        self.lost = None;
-    }
-
-    fn broke(&mut self) {
-        self.lost.get_or_insert_with(Instant::now);
-    }
-
-    /// Returns when the leader became unreachable, if that was within `UNREACHABLE_WINDOW`.
-    /// Inspects the connection directly instead of waiting for a fetch to fail, because clients may
-    /// request metadata within a millisecond of the leader's crash.
-    fn recently_unreachable(&mut self) -> Option<Instant> {
-        if self.last.as_ref().is_some_and(Watch::is_broken) {
-            self.broke();
-        }
-        self.lost
-            .filter(|since| since.elapsed() < UNREACHABLE_WINDOW)
-    }
 }
 
 /// One partition of one request.
@@ -195,6 +157,7 @@ enum LeaderResponse {
 /// The index of the connection ("lane") that carries OffsetForLeaderEpoch requests to the leader.
 /// The connections with lower indexes carry Fetch requests.
 const EPOCHS_LANE: usize = 2;
+const LANES: usize = EPOCHS_LANE + 1;
 
 /// The adaptive fetch size: about as much as the leader's disk and network link deliver in
 /// [`TARGET_RESPONSE_TIME`].
@@ -208,6 +171,12 @@ struct FetchSize {
 impl FetchSize {
     fn new(most: usize) -> Self {
         Self { bytes: most, most }
+    }
+
+    /// Whether a response was so full, or so large and slow, that other records may have had to
+    /// wait for the next one. The arguments are those of [`Self::learn`].
+    fn is_saturated_by(&self, came: usize, took: Duration, parked: Duration) -> bool {
+        came >= self.bytes / 2 || (came >= MIN_FETCH_BYTES && took > parked + TARGET_RESPONSE_TIME)
     }
 
     /// Adjusts the fetch size after a response: halves it if the response was slow, and doubles it
@@ -239,7 +208,7 @@ struct LeaderFetcher {
     limits: FetchLimits,
     fetch_size: FetchSize,
     dialer: BrokerDialer,
-    lanes: [Lane; 3],
+    lanes: [Lane; LANES],
     /// The index in `lanes` of the connection that carries the newest Fetch request. `None` once
     /// its response has arrived.
     parked_on: Option<usize>,
@@ -411,6 +380,7 @@ impl LeaderFetcher {
     fn due_requests(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueRequests {
         let mut due_requests = DueRequests::default();
         let class = *self.shared.class.lock();
+        let is_receiving = self.shared.reachability.lock().is_receiving();
         for (key, hosted) in fetches.idle() {
             let look = |partition: &mut Partition<_>, _: &mut _| {
                 let log = partition.log_view();
@@ -439,9 +409,14 @@ impl LeaderFetcher {
                 .filter(|_| !hosted.is_damaged());
             let is_reclassified = class.is_some_and(|own| own != hosted.classifier.lock().class());
             match step {
-                FollowerStep::Fetch { .. } if is_reclassified && !fetches.is_awaited(*key) => {
+                FollowerStep::Fetch { .. }
+                    if is_reclassified && fetches.awaited(*key).next().is_none() =>
+                {
                     self.reclassified.push(*key);
                 }
+                // The records may be on their way, so asking again would send them twice.
+                FollowerStep::Fetch { ticket, .. }
+                    if is_receiving && fetches.awaited(*key).any(|sent| sent == ticket) => {}
                 FollowerStep::Fetch { .. } if pause.is_some() => due_requests.pause = pause,
                 FollowerStep::Fetch { .. }
                     if limit.is_some_and(|limit| limit.admit(now.monotonic).is_err()) =>
@@ -461,13 +436,10 @@ impl LeaderFetcher {
                 FollowerStep::Nothing => due_requests.waiting = true,
             }
         }
-        for list in [&mut due_requests.epochs, &mut due_requests.fetches] {
-            if !list.is_empty() {
-                // Start the list at a different partition in each request. The response size is
-                // limited, so only the partitions listed first are sure to get records.
-                let first = self.turn % list.len();
-                list.rotate_left(first);
-            }
+        // The response size is limited, so only the partition listed first is sure to get records.
+        (due_requests.fetches).sort_by_cached_key(|one| fetches.served_in(one.hosted.key()));
+        if let Some(first) = self.turn.checked_rem(due_requests.epochs.len()) {
+            due_requests.epochs.rotate_left(first);
         }
         due_requests.epochs.truncate(MAX_EPOCH_PARTITIONS);
         self.turn = self.turn.wrapping_add(1);
@@ -490,7 +462,7 @@ impl LeaderFetcher {
         let dialer = self.dialer.clone();
         self.requests.push(Box::pin(async move {
             let began = Instant::now();
-            let (connection, answer) = ask(connection, &dialer, &shared, request).await;
+            let (connection, answer) = ask(connection, &dialer, &shared, lane, request).await;
             Completion {
                 lane,
                 connection,
@@ -595,6 +567,7 @@ impl LeaderFetcher {
             took,
         } = returned;
         self.lanes[lane].connection = connection;
+        self.shared.reachability.lock().in_flight[lane] = None;
         let session = self.lanes[lane].busy.take().expect("a request was sent");
         self.parked_on.take_if(|parked_on| *parked_on == lane);
         let compared = match lane {
@@ -613,8 +586,11 @@ impl LeaderFetcher {
                 self.restart_session();
             }
             Ok(LeaderResponse::Fetched(response)) => {
-                let came = records_in(&response);
-                self.fetch_size.learn(came, took, self.limits.wait_max);
+                let (came, parked) = (records_in(&response), self.limits.wait_max);
+                if self.fetch_size.is_saturated_by(came, took, parked) {
+                    self.shared.reachability.lock().saturated = Some(Instant::now());
+                }
+                self.fetch_size.learn(came, took, parked);
                 self.responded(lane);
                 self.take_fetched(session, response);
             }
@@ -663,6 +639,10 @@ impl LeaderFetcher {
                 }
             }
         }
+        let served = arrived
+            .iter()
+            .filter(|(.., data)| size_of_records(data) > 0);
+        fetches.served(served.map(|(hosted, ..)| hosted.key()));
         self.leader_keeps_fetches = response.session_id == session;
         if !self.leader_keeps_fetches && session == fetches.session() {
             fetches.renew();
@@ -771,6 +751,7 @@ async fn ask(
     connection: Option<Connection>,
     dialer: &BrokerDialer,
     shared: &Shared,
+    lane: usize,
     request: Request,
 ) -> (Option<Connection>, Result<LeaderResponse, CallError>) {
     let connection = match connection {
@@ -787,6 +768,10 @@ async fn ask(
             }
         }
     };
+    if let Request::Fetch(_, wait) = &request {
+        let in_flight = InFlight::new(&connection, *wait + TARGET_RESPONSE_TIME);
+        shared.reachability.lock().in_flight[lane] = Some(in_flight);
+    }
     let answer = match request {
         Request::Fetch(request, wait) => connection
             .call_with_read_timeout(

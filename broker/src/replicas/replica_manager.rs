@@ -7,6 +7,7 @@
 //! Invariant: effects (flushes, ISR proposals, completions, wakeups) are carried out after the lock
 //! is released, and no lock is held across an await.
 
+mod hangs;
 mod hosts;
 mod placement;
 mod reconcile;
@@ -30,7 +31,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use crate::cluster::Membership;
 use crate::cluster::event_reporter::EventReports;
@@ -38,7 +39,7 @@ use crate::metrics::Metrics;
 use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::assign_directories::{Placement, Placements};
 use crate::replicas::deletion_lock::DeletionLock;
-use crate::replicas::disk_watch::{self, DiskWatch};
+use crate::replicas::disk_watch;
 use crate::replicas::hosted::{EffectSinks, Hosted};
 use crate::replicas::journal::Committer;
 use crate::replicas::replica_fetcher::Fetchers;
@@ -48,6 +49,7 @@ use kuorum_partition::replica_set::{Defaults, Key, Opened, ReplicaSet, Shell};
 use kuorum_partition::{Effects, Partition};
 use kuorum_storage::parallel::in_parallel;
 
+use hangs::Hangs;
 use hosts::Hosts;
 use reconcile::Applying;
 
@@ -97,6 +99,11 @@ impl ReplicaManager {
             .dependencies
             .fetchers
             .responded_within(leader, within)
+    }
+
+    /// See [`Fetchers::saturated`].
+    pub fn saturated(&self) -> BTreeSet<BrokerId> {
+        self.hosts.dependencies.fetchers.saturated()
     }
 
     /// Creates a manager with no replicas.
@@ -389,14 +396,15 @@ impl ReplicaManager {
     }
 
     /// Takes failed log directories and their partitions offline, until `stop` is cancelled. A hung
-    /// directory is reported as offline until it recovers. The other directories keep serving. If
-    /// none works, the broker stays up but fenced.
+    /// directory may be offline until it recovers. The other directories keep serving. If none is
+    /// online, the broker stays up but fenced.
     pub async fn watch_disks(self: Arc<Self>, stop: CancellationToken) {
         let Some(mut failed) = self.failures.lock().take() else {
             return;
         };
         let mut offline: BTreeSet<DirectoryId> = BTreeSet::new();
-        let mut watches: HashMap<DirectoryId, DiskWatch> = HashMap::new();
+        let mut hangs = Hangs::new(&self);
+        let mut orders = self.hosts.dependencies.membership.disk_orders();
         let mut check = tokio::time::interval(disk_watch::CHECK_INTERVAL);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -412,12 +420,16 @@ impl ReplicaManager {
                     for (directory, failure) in self.log_dirs().failed() {
                         self.take_offline(directory, &failure, &mut offline);
                     }
-                    self.check_for_hangs(&mut watches);
+                    let orders = orders.borrow().clone();
+                    hangs.check(orders.as_ref());
                 }
+                Ok(()) = orders.changed() => {}
             }
+            let orders = orders.borrow_and_update().clone();
+            hangs.apply(orders.as_ref()).await;
             let mut roots = self.log_dirs().roots();
-            let none_works =
-                roots.all(|(directory, dir)| dir.is_hung() || offline.contains(&directory));
+            let none_works = roots
+                .all(|(directory, _)| hangs.is_offline(directory) || offline.contains(&directory));
             self.hosts.dependencies.membership.request_fence(none_works);
         }
     }
@@ -460,61 +472,5 @@ impl ReplicaManager {
             };
             threads.run(tell).await;
         });
-    }
-
-    /// Checks whether each disk has hung or recovered.
-    #[cfg_attr(feature = "mutations", without(DiskFailureGoesUntold => {}))]
-    fn check_for_hangs(self: &Arc<Self>, watches: &mut HashMap<DirectoryId, DiskWatch>) {
-        let roots = self.log_dirs().roots();
-        let roots: Vec<_> = roots
-            .map(|(directory, dir)| (directory, dir.clone()))
-            .collect();
-        for (directory, dir) in roots {
-            let pulse = dir.activity();
-            let under_way = pulse.in_flight();
-            let watch = watches.entry(directory).or_default();
-            let hangs = watch.check(&under_way, pulse.completed_syncs());
-            if hangs && under_way.is_empty() {
-                // Probe the disk to find out whether it has recovered. No other I/O is sent to a
-                // disk while it is considered hung.
-                let (_, threads) = self.hosts.disk_threads(directory);
-                let dir = dir.clone();
-                tokio::spawn(async move { threads.run(move || drop(dir.sync())).await });
-            }
-            if hangs == pulse.is_hung() {
-                continue;
-            }
-            if hangs {
-                error!(%directory, path = dir.path(),
-                       "a log directory's disk is not responding; its leaderships move to other brokers until \
-                        it recovers");
-            } else if self.is_listed_online(directory) {
-                // The disk responds again, but the cluster metadata does not list its directory as
-                // offline yet. Keep reporting the directory as hung until the metadata lists it as
-                // offline. Otherwise the controllers might miss the hang, and not start the new
-                // leader epochs that the directory's partitions need.
-                continue;
-            } else {
-                info!(%directory, path = dir.path(), "a log directory's disk is responding again");
-            }
-            pulse.set_hung(hangs);
-            self.hosts
-                .dependencies
-                .membership
-                .directory_hangs(directory, hangs);
-            if !hangs {
-                // The disk has recovered. Apply the metadata changes that the replicas on it missed
-                // while it was hung.
-                let this = Arc::clone(self);
-                tokio::spawn(async move { this.apply_again(None).await });
-            }
-        }
-    }
-
-    /// Whether the newest metadata lists this log directory as online.
-    fn is_listed_online(&self, directory: DirectoryId) -> bool {
-        let image = self.image();
-        let me = image.broker(self.hosts.me);
-        me.is_some_and(|me| me.directories.contains(&directory))
     }
 }

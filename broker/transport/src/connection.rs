@@ -123,6 +123,12 @@ impl Watch {
         held.is_some_and(|shared| lock(&shared.waiting).closed.is_some())
     }
 
+    /// Returns when bytes last arrived, unless all the connection's handles have been dropped.
+    pub fn last_read(&self) -> Option<Instant> {
+        let shared = self.0.upgrade()?;
+        lock(&shared.waiting).last_read
+    }
+
     /// Returns the connection, unless all its handles have been dropped.
     pub(crate) fn upgrade(&self) -> Option<Connection> {
         self.0.upgrade().map(|shared| Connection { shared })

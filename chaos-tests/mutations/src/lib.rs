@@ -98,6 +98,16 @@ pub enum Mutation {
     StalledLeaderShrinks,
     /// A follower joins at a high watermark that stands still, although it receives nothing.
     StuckFollowerJoins,
+    /// A leader hands over although its lagging followers advance.
+    SlowFollowersDepose,
+    /// A leader hands over although its followers receive as much from it as their links carry.
+    SaturationDeposes,
+    /// A hung disk goes offline although no other replica syncs in time.
+    HungDiskAlwaysYields,
+    /// A follower on a hung disk that stays online keeps its place in the ISR.
+    HungFollowerStays,
+    /// The quorum's leader loses its lease for slow syncs although the other voters' are slow too.
+    SlowQuorumDeposes,
     /// An unreadable block takes its log directory offline.
     BadBlockFailsDirectory,
     /// A follower fetches across tombstones and markers that its leader has removed.
@@ -428,6 +438,11 @@ impl Mutation {
         Self::ImpairedKeepsLeading,
         Self::StalledLeaderShrinks,
         Self::StuckFollowerJoins,
+        Self::SlowFollowersDepose,
+        Self::SaturationDeposes,
+        Self::HungDiskAlwaysYields,
+        Self::HungFollowerStays,
+        Self::SlowQuorumDeposes,
         Self::BadBlockFailsDirectory,
         Self::FollowerSkipsPurges,
         Self::EpochsProveHistory,

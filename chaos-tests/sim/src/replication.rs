@@ -11,6 +11,7 @@ mod damage;
 mod faults;
 mod mirror;
 mod network;
+mod overload;
 mod plan;
 mod probes;
 mod records;
@@ -802,7 +803,9 @@ impl World {
 
     /// Sends a message.
     fn send(&mut self, from: Peer, to: Peer, to_run: Option<u64>, message: Message) {
-        if self.network.is_too_large(from, &message) {
+        if self.network.is_too_large(from, &message)
+            || !self.network.has_room(to, &message, self.queue.elapsed())
+        {
             return;
         }
         let envelope = Envelope {
@@ -882,7 +885,7 @@ impl World {
                         self.note(|| {
                             format!("broker {broker}: its heartbeat is refused, {code:?}")
                         });
-                        false
+                        (false, None)
                     }
                 };
                 if may_shut_down {
@@ -914,7 +917,7 @@ impl World {
                         partition_epoch: proposal.partition_epoch,
                         new_isr: proposal.new_isr.clone(),
                         leader_recovery_state: proposal.leader_recovery_state,
-                        high_watermark: Some(proposal.high_watermark),
+                        high_watermark: proposal.stalled_at,
                     }],
                 };
                 if self.controller.has_former() && self.random.below(2) == 0 {

@@ -223,6 +223,9 @@ pub struct HeartbeatReply {
     /// Older controllers omit this field, and brokers then hold no writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<hold::HoldRequest>,
+    /// Older controllers omit this field. A hung directory then always goes offline.
+    #[serde(default)]
+    pub disks: Option<condition::DiskOrders>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,7 +252,8 @@ pub struct AlterPartition {
     /// it, or −1 if that is unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
-    /// The leader's high watermark. Older brokers omit this field, and older controllers ignore it.
+    /// The high watermark of a leader whose records reach no follower, which may then be replaced.
+    /// Release 0.5.0 sends it with every proposal. Older ones neither send nor read it.
     #[serde(default)]
     pub high_watermark: Option<Offset>,
 }

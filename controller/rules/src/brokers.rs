@@ -301,6 +301,7 @@ pub fn heartbeat(
         caught_up,
         may_shut_down: false,
         hold: None,
+        disks: Some(soft.impairments.hangs.orders()),
     };
     let cause = if request.want_shut_down {
         if broker.fenced {

@@ -1,5 +1,5 @@
-//! Which replicas of running brokers are damaged, full or unreachable. Such an *impaired* replica
-//! hands over its leadership, and leads only as a last resort.
+//! Which replicas of running brokers are damaged, full, hung or unreachable. Such an *impaired*
+//! replica hands over its leadership, and leads only as a last resort.
 //!
 //! Invariant: nothing here is persisted. Every heartbeat repeats the broker's whole condition, so a
 //! newly active controller learns it again.
@@ -13,12 +13,13 @@ use kuorum_metadata::rpc::HeartbeatRequest;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition};
 use kuorum_protocol::{BrokerId, DirectoryId, Monotonic, PartitionIndex, TopicId};
 
+use super::hangs::Hangs;
 use super::links::Links;
 use super::stalls::Stalls;
 
 /// A disk is slow if its syncs take at least this long, and [`SLOW_FACTOR`] times as long as those
 /// of the other brokers. Load slows all replicas' disks, whereas a fault slows one.
-const SLOW_SYNC_MS: u64 = 100;
+pub const SLOW_SYNC_MS: u64 = 100;
 const SLOW_FACTOR: u64 = 5;
 /// The threshold when no other broker has synced recently.
 const SLOW_SYNC_ALONE_MS: u64 = 1_000;
@@ -34,6 +35,8 @@ const METADATA_LAG: Duration = Duration::from_secs(5);
 pub enum Impairment {
     /// Its broker is cut off from the others, or none of the other replicas can reach it.
     Unreachable,
+    /// Its disk is hung, and that of another ISR member syncs in time.
+    Hung,
     Damaged,
     Full,
     /// Its broker has run out of file descriptors.
@@ -47,6 +50,7 @@ impl Impairment {
     pub fn cause(self) -> &'static str {
         match self {
             Self::Unreachable => "leader unreachable",
+            Self::Hung => "leader's disk hung",
             Self::Damaged => "leader's log damaged",
             Self::Full => "leader's disk full",
             Self::NoDescriptors => "leader out of file descriptors",
@@ -61,6 +65,7 @@ pub struct Impairments {
     conditions: BTreeMap<BrokerId, Condition>,
     heard_at: BTreeMap<BrokerId, Monotonic>,
     links: Links,
+    pub(super) hangs: Hangs,
     pub(super) stalls: Stalls,
     /// For each broker, a metadata offset that it has yet to apply, and when that was the newest.
     unapplied: BTreeMap<BrokerId, (i64, Monotonic)>,
@@ -88,18 +93,20 @@ impl Impairments {
             .retain(|id, _| self.heard_at.contains_key(id));
         self.stalls.expire(now);
         self.measure_metadata_lag(image, beat, now);
+        let is_current = |id| self.heard_at.contains_key(&id);
+        let hangs_changed = (self.hangs).heard(image, sender, &condition.syncs, is_current);
         let is_active = |id| image.is_active(id);
-        if self
-            .links
-            .heard(sender, &condition.unreachable, is_active, now)
-            || !is_same
-        {
+        let is_saturated = |id| (self.conditions.values()).any(|it| it.saturated.contains(&id));
+        let links_changed =
+            (self.links).heard(sender, &condition.unreachable, is_active, is_saturated, now);
+        if links_changed || hangs_changed || !is_same {
             self.version += 1;
             let unsound = (self.conditions.iter()).filter(|(_, it)| {
                 !it.damaged.is_empty() || it.lacks_descriptors || full(it).next().is_some()
             });
             let ends = self.links.down().iter().flat_map(|(from, to)| [*from, *to]);
             self.affected = unsound.map(|(id, _)| *id).chain(ends).collect();
+            self.affected.extend(self.hangs.yielding());
         }
     }
 
@@ -157,6 +164,8 @@ impl Impairments {
         let is_end = |(from, to)| replica == from || replica == to;
         if self.is_unreachable(image, partition, replica) {
             Some(Impairment::Unreachable)
+        } else if self.hangs.yields(image, partition, replica) {
+            Some(Impairment::Hung)
         } else if is_damaged {
             Some(Impairment::Damaged)
         } else if is_full {
@@ -182,6 +191,25 @@ impl Impairments {
             .peekable();
         cut_off.contains(&replica)
             || others.peek().is_some() && others.all(|id| down.contains(&(*id, replica)))
+    }
+
+    /// Whether `follower` may get none of a partition's records although `leader` is sound: its link
+    /// is busy with other partitions, or its own disk is hung.
+    pub(super) fn explains_stall(
+        &self,
+        partition: &PartitionImage,
+        leader: BrokerId,
+        follower: BrokerId,
+    ) -> bool {
+        let directory = partition.directory(follower);
+        self.is_saturated(leader, follower)
+            || directory.is_some_and(|directory| self.hangs.is_hung(follower, directory))
+    }
+
+    #[cfg_attr(feature = "mutations", without(SaturationDeposes => false))]
+    fn is_saturated(&self, leader: BrokerId, follower: BrokerId) -> bool {
+        let condition = self.conditions.get(&follower);
+        condition.is_some_and(|condition| condition.saturated.contains(&leader))
     }
 
     /// Whether any of the broker's replicas may be impaired.
@@ -219,12 +247,19 @@ impl Impairments {
         conditions.flat_map(|(id, it)| it.disks.values().map(move |disk| (*id, disk)))
     }
 
-    /// Returns the disks whose syncs are much slower than those of the other brokers.
+    /// Returns the disks that are hung but online, or whose syncs are much slower than those of the
+    /// other brokers.
     pub fn slow_disks(&self) -> impl Iterator<Item = (BrokerId, &DiskCondition)> {
-        self.disks().filter(|(broker, disk)| {
-            let others = self.disks().filter(|(other, _)| other != broker);
+        let disks = self.conditions.iter().flat_map(|(broker, condition)| {
+            let disks = condition.disks.iter();
+            disks.map(move |(directory, disk)| (*broker, *directory, disk))
+        });
+        disks.filter_map(|(broker, directory, disk)| {
+            let others = self.disks().filter(|(other, _)| *other != broker);
             let others = others.filter_map(|(_, it)| it.sync_ms);
-            disk.sync_ms.is_some_and(|ms| is_slow_disk(ms, others))
+            let is_slow = self.hangs.is_endured(broker, directory)
+                || disk.sync_ms.is_some_and(|ms| is_slow_disk(ms, others));
+            is_slow.then_some((broker, disk))
         })
     }
 }

@@ -114,9 +114,9 @@ fn decide(
     Ok(Some(change))
 }
 
-/// Returns the election that replaces a valid `proposal`, if that would leave the leader alone and
-/// below `min.insync.replicas` while a follower could lead. The fault is then more likely the
-/// leader's than that of all its followers, as on a link that drops only large packets.
+/// Returns the election that replaces a valid `proposal`, if that would leave a stalled leader alone
+/// and below `min.insync.replicas` while a follower could lead. Unless a follower explains the stall,
+/// the fault is more likely the leader's, as on a link that drops only large packets.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
 fn hand_over(
     image: &MetadataImage,
@@ -135,13 +135,16 @@ fn hand_over(
     if !(2..=partition.isr.len()).contains(&min_isr) {
         return None;
     }
+    let followers = || {
+        let replicas = partition.replicas.iter().copied();
+        replicas.filter(|replica| *replica != leader && partition.isr.contains(replica))
+    };
+    if followers().any(|follower| soft.impairments.explains_stall(partition, leader, follower)) {
+        return None;
+    }
     let successor = {
         let candidacy = election::candidacies(image, soft, key, partition);
-        partition.replicas.iter().copied().find(|replica| {
-            *replica != leader
-                && partition.isr.contains(replica)
-                && candidacy(*replica) == Eligibility::Active
-        })?
+        followers().find(|follower| candidacy(*follower) == Eligibility::Active)?
     };
     let stalls = &mut soft.impairments.stalls;
     if !stalls.try_record(key, image.broker(leader)?, high_watermark, now) {

@@ -23,6 +23,7 @@ pub mod events;
 pub mod features;
 mod floor;
 pub mod handovers;
+mod hangs;
 pub mod heartbeats;
 pub mod holds;
 pub mod impairments;

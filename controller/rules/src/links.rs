@@ -30,12 +30,16 @@ pub struct Links {
 }
 
 impl Links {
-    /// Handles a heartbeat of `sender`. Returns whether a link went down or came back.
+    /// Handles a heartbeat of `sender`. Returns whether a link or a broker's blame has changed.
+    ///
+    /// A broker `is_saturated` if a follower fetches from it as much as the link carries. Probes
+    /// queue behind those records, so their timeouts are not held against it.
     pub(super) fn heard(
         &mut self,
         sender: BrokerId,
         unreachable: &BTreeSet<BrokerId>,
         is_active: impl Fn(BrokerId) -> bool,
+        is_saturated: impl Fn(BrokerId) -> bool,
         now: Monotonic,
     ) -> bool {
         for to in unreachable {
@@ -60,11 +64,10 @@ impl Links {
         let links = self.reported.iter();
         let down = links.filter(|(_, link)| matches!(link, Link::Down { .. }));
         let down: BTreeSet<_> = down.map(|(ends, _)| *ends).collect();
-        let is_changed = down != self.down;
-        if is_changed {
-            self.cut_off = at_fault(&down);
-            self.down = down;
-        }
+        let mut cut_off = at_fault(&down);
+        cut_off.retain(|broker| !is_saturated(*broker));
+        let is_changed = down != self.down || cut_off != self.cut_off;
+        (self.down, self.cut_off) = (down, cut_off);
         is_changed
     }
 

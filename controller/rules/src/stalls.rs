@@ -1,4 +1,4 @@
-//! Remembers the leaders that were replaced because none of their running followers kept up.
+//! Remembers the leaders that were replaced because their records reached no running follower.
 //!
 //! Invariant: a partition is handed over again only after its high watermark has advanced, so a
 //! fault that no leader can avoid ends in a smaller ISR. Nothing here is persisted.

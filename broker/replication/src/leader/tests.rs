@@ -819,6 +819,79 @@ fn a_full_follower_leaves_the_isr_unless_it_is_needed() {
 }
 
 #[test]
+fn a_leader_reports_a_stall_only_if_records_waited_and_no_follower_advanced() {
+    // The minimum ISR, when 1,000 records are appended, and in which seconds broker 2 fetches one
+    // more of them. Then when the leader proposes to be alone, and whether it reports a stall.
+    type Row = (&'static str, usize, u64, &'static [u64], u64, bool);
+    let rows: [Row; 7] = [
+        ("nothing arrives", 2, 2, &[], 45, true),
+        ("after a long idle time", 2, 100, &[], 135, true),
+        ("overload", 2, 2, &[10, 20, 30, 40, 50], 45, false),
+        ("overload with long responses", 2, 2, &[25, 50], 60, false),
+        ("overload, then nothing", 2, 2, &[10, 20], 60, true),
+        ("writes go on alone", 1, 2, &[], 45, false),
+        (
+            "writes go on alone at the next check",
+            1,
+            100,
+            &[],
+            105,
+            false,
+        ),
+    ];
+    for (name, min_isr, appended_at, advances, proposed_at, is_stalled) in rows {
+        let (mut leader, mut from) = (leader(&[1, 2, 3], min_isr), 10);
+        let _ = [F2, F3].map(|follower| fetch(&mut leader, follower, from, 1));
+        let found = (2..200).find_map(|second| {
+            if second == appended_at {
+                let _ = leader.on_log(ends(1_010, 1_010), at(second));
+            }
+            if advances.contains(&second) {
+                from += 1;
+                let _ = fetch(&mut leader, F2, from, second);
+            }
+            let proposal = leader.tick(at(second)).proposal?;
+            Some((
+                second,
+                proposal.new_isr.len(),
+                proposal.stalled_at.is_some(),
+            ))
+        });
+        assert_eq!(found, Some((proposed_at, 1, is_stalled)), "{name}");
+    }
+}
+
+#[test]
+fn hung_followers_leave_as_far_as_the_minimum_allows_if_the_leader_syncs_in_time() {
+    type Ids = &'static [i32];
+    let rows: [(usize, Ids, bool, Ids); 6] = [
+        (2, &[3], true, &[1, 2]),
+        (2, &[3], false, &[1, 2, 3]),
+        (2, &[2, 3], true, &[1, 3]),
+        (1, &[2, 3], true, &[1]),
+        (3, &[3], true, &[1, 2, 3]),
+        (2, &[1], true, &[1, 2, 3]),
+    ];
+    for row @ (min_isr, hung, syncs_in_time, proposed) in rows {
+        let mut leader = leader(&[1, 2, 3], min_isr);
+        let _ = leader.on_hung_followers(&brokers(hung), syncs_in_time, at(1));
+        assert_eq!(leader.isr().proposed(), brokers(proposed), "{row:?}");
+    }
+}
+
+#[test]
+fn a_hung_follower_outside_the_isr_delays_no_write_and_returns_when_it_recovers() {
+    let mut leader = leader(&[1, 2], 2);
+    let _ = leader.on_hung_followers(&brokers(&[3]), true, at(1));
+    assert_eq!(fetch(&mut leader, F3, 10, 1).proposal, None);
+    let _ = leader.on_log(ends(20, 20), at(1));
+    let _ = fetch(&mut leader, F2, 20, 1);
+    assert_eq!(leader.high_watermark(), Offset(20));
+    let _ = leader.on_hung_followers(&Replicas::new(), true, at(2));
+    assert!(fetch(&mut leader, F3, 20, 2).proposal.is_some());
+}
+
+#[test]
 fn a_full_follower_outside_the_isr_delays_no_write_and_returns_with_space() {
     let mut leader = leader(&[1, 2], 2);
     leader.set_full(F3, true);

@@ -43,6 +43,7 @@ fn controller(offsets: mpsc::Sender<i64>) -> Router {
             caught_up: true,
             may_shut_down: true,
             hold: None,
+            disks: None,
         }))
     };
     Router::new()

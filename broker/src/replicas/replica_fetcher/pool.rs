@@ -4,7 +4,7 @@
 //! Invariant: a replica belongs to one fetcher. It moves when its leader or the number of fetchers
 //! changes, and between two of its fetches when its class changes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -330,7 +330,7 @@ impl Fetchers {
         lost.collect()
     }
 
-    /// Whether `leader` has responded to any fetcher within the last `within`.
+    /// Whether any part of a response of `leader` has arrived within the last `within`.
     pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
         let state = self.state.read();
         let fetchers = state
@@ -338,8 +338,17 @@ impl Fetchers {
             .get(&leader)
             .into_iter()
             .flat_map(BTreeMap::values);
-        let mut heard = fetchers.filter_map(|it| it.shared.reachability.lock().heard);
+        let mut heard = fetchers.filter_map(|it| it.shared.reachability.lock().heard());
         heard.any(|at| at.elapsed() < within)
+    }
+
+    /// Returns the leaders that have lately had more records than a fetcher could take at once.
+    pub fn saturated(&self) -> BTreeSet<BrokerId> {
+        let state = self.state.read();
+        let saturated = state.leaders.iter().filter(|(_, fetchers)| {
+            (fetchers.values()).any(|fetcher| fetcher.shared.reachability.lock().is_saturated())
+        });
+        saturated.map(|(leader, _)| *leader).collect()
     }
 
     fn start(self: &Arc<Self>, shared: Arc<Shared>, index: usize) -> Fetcher {

@@ -25,6 +25,9 @@ pub(super) struct FetcherSession<R> {
     /// accepted, because on a slow link every response might arrive only after its session was
     /// replaced.
     earlier: HashMap<i32, HashMap<Key, Ticket>>,
+    /// For each partition, the number of the last response that had records for it.
+    served_in: HashMap<Key, u64>,
+    responses: u64,
 }
 
 impl<R> Default for FetcherSession<R> {
@@ -35,6 +38,8 @@ impl<R> Default for FetcherSession<R> {
             open: HashMap::new(),
             idle: BTreeSet::new(),
             earlier: HashMap::new(),
+            served_in: HashMap::new(),
+            responses: 0,
         }
     }
 }
@@ -67,6 +72,7 @@ impl<R> FetcherSession<R> {
         }
         self.following.remove(&key);
         self.idle.remove(&key);
+        self.served_in.remove(&key);
         for open in self.earlier.values_mut() {
             open.remove(&key);
         }
@@ -80,9 +86,21 @@ impl<R> FetcherSession<R> {
         self.session
     }
 
-    /// Whether a request of an earlier session may still bring records for the partition.
-    pub(super) fn is_awaited(&self, key: Key) -> bool {
-        self.earlier.values().any(|open| open.contains_key(&key))
+    /// Returns the partition's fetches in earlier sessions that may still bring records.
+    pub(super) fn awaited(&self, key: Key) -> impl Iterator<Item = Ticket> + '_ {
+        let sessions = self.earlier.values();
+        sessions.filter_map(move |open| open.get(&key).copied())
+    }
+
+    /// Notes the partitions for which one response had records.
+    pub(super) fn served(&mut self, keys: impl Iterator<Item = Key>) {
+        self.responses += 1;
+        self.served_in.extend(keys.map(|key| (key, self.responses)));
+    }
+
+    /// Returns a number that is lowest for the partition that has gone without records the longest.
+    pub(super) fn served_in(&self, key: Key) -> u64 {
+        self.served_in.get(&key).copied().unwrap_or(0)
     }
 
     pub(super) fn any_open(&self) -> bool {

@@ -9,8 +9,10 @@ use kuorum_protocol::messages::fetch::{FetchableTopicResponse, PartitionData};
 use kuorum_protocol::record::batch::BatchMut;
 use kuorum_storage::journal::JournalOptions;
 use kuorum_transport::SystemNetwork;
+use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 
+use super::reachability::UNREACHABLE_WINDOW;
 use super::*;
 use crate::testing::{TestBroker, Topic, batch, topic_id};
 
@@ -199,6 +201,58 @@ async fn a_copy_changes_to_a_bulk_fetcher_and_pauses_as_its_leader_asks() {
             expected
         );
     }
+}
+
+/// On a saturated link, a response has room for one partition's batch. The order once followed the
+/// number of the fetcher's wake-ups, which could put the same partition first every time.
+#[tokio::test]
+async fn the_partition_that_has_waited_longest_for_records_is_listed_first() {
+    for wakeups in 0..3 {
+        let topic = Topic {
+            partitions: 3,
+            replicas: &[2, 1],
+            ..Topic::default()
+        };
+        let broker = TestBroker::with(&[topic]).await;
+        let mut fetcher = fetcher(&broker, 3);
+        for round in 0..6 {
+            for _ in 0..wakeups {
+                due_requests(&mut fetcher).await;
+            }
+            let asked = due_requests(&mut fetcher).await.fetches;
+            assert_eq!(i64::from(asked[0].hosted.index), round % 3, "{wakeups}");
+            let mut records = vec![Vec::new(); 3];
+            records[asked[0].hosted.index as usize] = record_at(round / 3);
+            responded(&mut fetcher, &asked, records);
+        }
+    }
+}
+
+/// A new session once asked for such records again, which halved what a saturated link carried.
+#[tokio::test(start_paused = true)]
+async fn records_that_are_still_arriving_are_not_requested_again() {
+    let topic = Topic {
+        partitions: 2,
+        replicas: &[2, 1],
+        ..Topic::default()
+    };
+    let broker = TestBroker::with(&[topic]).await;
+    let mut fetcher = fetcher(&broker, 2);
+    let asked = due_requests(&mut fetcher).await.fetches;
+    open(&mut fetcher.shared.fetches.lock(), &asked[..1]);
+    let (near, mut far) = tokio::io::duplex(64);
+    let (from, to) = tokio::io::split(near);
+    let connection = Connection::over(from, to, None);
+    let request = InFlight::new(&connection, Duration::ZERO);
+    fetcher.shared.reachability.lock().in_flight[0] = Some(request);
+    fetcher.shared.fetches.lock().renew();
+    assert_eq!(indexes(&due_requests(&mut fetcher).await.fetches), [0, 1]);
+    tokio::time::advance(Duration::from_millis(1)).await;
+    far.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
+    while !fetcher.shared.reachability.lock().is_receiving() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(indexes(&due_requests(&mut fetcher).await.fetches), [1]);
 }
 
 /// A partition that cannot append its records does not delay the others in the same response.
@@ -436,6 +490,21 @@ async fn a_fetcher_that_panics_is_reported() {
     fetchers.follow(&hosted, BrokerId(2), LeaderEpoch(0));
     let ended = supervisor.reported().await;
     assert!(ended.what.contains(FETCHER), "{ended:?}");
+}
+
+#[test]
+fn only_a_full_or_a_large_and_slow_response_shows_saturation() {
+    let (fetch_size, parked) = (FetchSize::new(10 << 20), Duration::from_millis(500));
+    for row @ (came, millis, expected) in [
+        (0, 500, false),
+        (1_000, 4_000, false),
+        (1 << 20, 100, false),
+        (1 << 20, 4_000, true),
+        (6 << 20, 100, true),
+    ] {
+        let found = fetch_size.is_saturated_by(came, Duration::from_millis(millis), parked);
+        assert_eq!(found, expected, "{row:?}");
+    }
 }
 
 #[test]

@@ -103,6 +103,7 @@ impl Shell for Hosts {
             awaits_dir_request: AtomicBool::new(comes && self.has_several_dirs),
             disk_threads,
             pulse,
+            outlasts_hang: AtomicBool::new(false),
             sinks: Arc::clone(&self.sinks),
         });
         hosted.note_damage(&hosted.state.lock());

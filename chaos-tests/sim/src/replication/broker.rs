@@ -41,7 +41,7 @@ pub(super) type Token = u64;
 pub(super) struct Node {
     pub(super) id: BrokerId,
     pub(super) disk: SimDir,
-    directory: DirectoryId,
+    pub(super) directory: DirectoryId,
     run: u64,
     pub(super) process: Option<Process>,
     paused_until: Duration,
@@ -60,6 +60,8 @@ pub(super) struct Node {
     pub(super) wall_offset: i64,
     /// What its heartbeats report about its replicas and links.
     pub(super) condition: Condition,
+    /// Whether its directory is offline because the disk is hung, if it has ever been.
+    pub(super) is_offline: Option<bool>,
 }
 
 /// One incarnation of a broker.
@@ -141,6 +143,7 @@ impl Node {
             is_restored: false,
             wall_offset: 0,
             condition: Condition::default(),
+            is_offline: None,
         }
     }
 

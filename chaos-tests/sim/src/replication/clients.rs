@@ -73,21 +73,16 @@ impl Clients {
         let mut all = Vec::new();
         for partition in 0..plan.topic_of_partitions().count() {
             for place in 0..plan.producers {
-                all.push(Client::Producer(Producer {
+                let acks = if place == 2 { Acks::Leader } else { Acks::All };
+                let idempotence = (place % 2 == 0).then_some(Idempotence {
+                    producer_id: ProducerId(all.len() as i64),
+                    sequence: Sequence(0),
+                });
+                all.push(Client::Producer(Producer::new(
                     partition,
-                    acks: if place == 2 { Acks::Leader } else { Acks::All },
-                    idempotence: (place % 2 == 0).then_some(Idempotence {
-                        producer_id: ProducerId(all.len() as i64),
-                        sequence: Sequence(0),
-                    }),
-                    serial: 0,
-                    attempt: 0,
-                    outstanding: None,
-                    since: Duration::ZERO,
-                    leader: None,
-                    known: LeaderEpoch::UNKNOWN,
-                    last_answer: None,
-                }));
+                    acks,
+                    idempotence,
+                )));
             }
             all.push(Client::Consumer {
                 partition,
@@ -115,6 +110,13 @@ impl Clients {
             all,
             producing: false,
         }
+    }
+
+    /// Adds a producer that uses `acks=1`, and returns its number.
+    pub(super) fn add_unreplicated_producer(&mut self, partition: PartitionNumber) -> usize {
+        let producer = Producer::new(partition, Acks::Leader, None);
+        self.all.push(Client::Producer(producer));
+        self.all.len() - 1
     }
 
     /// Stops producing new batches. Outstanding ones are still retried.
@@ -150,6 +152,21 @@ impl Clients {
 }
 
 impl Producer {
+    fn new(partition: PartitionNumber, acks: Acks, idempotence: Option<Idempotence>) -> Self {
+        Self {
+            partition,
+            acks,
+            idempotence,
+            serial: 0,
+            attempt: 0,
+            outstanding: None,
+            since: Duration::ZERO,
+            leader: None,
+            known: LeaderEpoch::UNKNOWN,
+            last_answer: None,
+        }
+    }
+
     /// Switches to a new producer id, starting at sequence 0.
     fn begin_anew(&mut self, producer_id: i64) {
         self.idempotence = Some(Idempotence {

@@ -1,7 +1,7 @@
 //! The simulated network. Messages are delayed, lost, reordered and duplicated, and links are cut
 //! in one direction or both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::random::Random;
@@ -168,6 +168,10 @@ pub(super) struct Network {
     cut: BTreeSet<(Peer, Peer)>,
     /// The brokers whose responses to followers are lost if they contain records.
     dropping_large: BTreeSet<Peer>,
+    /// How often each follower gets records of each partition, while links are saturated.
+    saturation: Option<Duration>,
+    /// When a follower may next get records of a partition.
+    next_turns: BTreeMap<(Peer, PartitionNumber), Duration>,
     weather: plan::Network,
     rough: bool,
 }
@@ -177,6 +181,8 @@ impl Network {
         Self {
             cut: BTreeSet::new(),
             dropping_large: BTreeSet::new(),
+            saturation: None,
+            next_turns: BTreeMap::new(),
             weather,
             rough: false,
         }
@@ -201,6 +207,33 @@ impl Network {
     pub(super) fn mend_all(&mut self) {
         self.cut.clear();
         self.dropping_large.clear();
+        self.saturation = None;
+    }
+
+    /// Lets each follower get records of each partition only once per `interval`.
+    pub(super) fn saturate(&mut self, interval: Duration) {
+        self.saturation = Some(interval);
+    }
+
+    /// Whether `message` passes a [saturated](Self::saturate) link.
+    pub(super) fn has_room(&mut self, to: Peer, message: &Message, elapsed: Duration) -> bool {
+        let (
+            Some(interval),
+            Message::FetchAnswer {
+                partition,
+                result: Ok(fetched),
+                ..
+            },
+        ) = (self.saturation, message)
+        else {
+            return true;
+        };
+        let next_turn = self.next_turns.entry((to, *partition)).or_default();
+        let is_turn = !fetched.records.is_empty() && elapsed >= *next_turn;
+        if is_turn {
+            *next_turn = elapsed + interval;
+        }
+        is_turn || fetched.records.is_empty()
     }
 
     /// Drops the records that `from` sends to its followers, as a link with too small an MTU does.

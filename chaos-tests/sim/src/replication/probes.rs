@@ -21,6 +21,7 @@ impl World {
             Self::probe_shutdown_of_the_only_one,
             Self::probe_failover,
             Self::stay_idle,
+            Self::probe_overload,
             Self::look_at_rest,
             Self::probe_lost_metadata,
         ];

@@ -141,6 +141,10 @@ const ROWS: &[Row] = &[
         &["handovers-lose-nothing"],
     ),
     (Mutation::ImpairedKeepsLeading, 30, &["no-wedge"]),
+    (Mutation::SlowFollowersDepose, 60, &["no-wedge"]),
+    (Mutation::SaturationDeposes, 60, &["no-wedge"]),
+    (Mutation::HungDiskAlwaysYields, 30, &["no-wedge"]),
+    (Mutation::HungFollowerStays, 100, &["no-wedge"]),
     (
         Mutation::LeavingLeaderKeepsTheDead,
         30,
@@ -426,6 +430,9 @@ const TOLD: &[Mutation] = &[
 /// Rules that the runs with damaged segments must notice.
 const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::ReadsGoUnchecked];
 
+/// Rules that the `mutation_` tests of the controllers' quorum must notice.
+const OF_QUORUM: [Mutation; 1] = [Mutation::SlowQuorumDeposes];
+
 /// Rules that the `mutation_` tests of the storage crate must notice.
 const OF_JOURNAL: &[Mutation] = &[
     Mutation::JournalFramesUnordered,
@@ -583,6 +590,7 @@ fn every_rule_has_a_row() {
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)
         .chain(OF_REPAIRS)
+        .chain(OF_QUORUM)
         .chain(OF_ARCHIVE_FORMATS)
         .chain(OF_JOURNAL.iter().copied())
         .chain(OF_STOCK_CLIENTS.iter().copied())

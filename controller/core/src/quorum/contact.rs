@@ -1,5 +1,5 @@
-//! Sends and answers the requests between controllers that never wait for a disk: renewals of the
-//! leader's `lease`, and checks of the `links`.
+//! Sends and answers the requests between controllers that bypass openraft: renewals of the leader's
+//! `lease`, comparisons of their disks, and checks of the `links`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -9,9 +9,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::rpc::presence::NodeReport;
 use kuorum_process::logging;
+use kuorum_protocol::Monotonic;
+use tokio::time::timeout;
 
 use super::links::CHECK_INTERVAL;
-use super::network::{PATH_LEASE, PATH_LINK};
+use super::network::{PATH_DISK, PATH_LEASE, PATH_LINK};
 use super::pre_vote::is_majority;
 use super::types::{ControllerId, Vote, Voter};
 use super::{Quorum, advice_for_slow_writes, controller_name};
@@ -19,12 +21,80 @@ use super::{Quorum, advice_for_slow_writes, controller_name};
 /// How often the voters' names are looked up, so that an election finds their addresses known.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 
+/// How long a slow probe describes a disk. Each probe delays the member's writes.
+const SLOW_DISK_MEMORY: Duration = Duration::from_secs(10);
+
 impl Quorum {
     /// Renews this member's lease whenever it leads and openraft's heartbeats are late. Runs until
     /// dropped.
     pub(super) async fn renew_leases(self) {
         let period = self.inner.config.election_timeout_max / 5;
-        self.repeat(period, || self.renew_lease(2 * period)).await;
+        let renewals = self.repeat(period, || self.renew_lease(2 * period));
+        tokio::join!(renewals, self.compare_disks());
+    }
+
+    /// Returns for how long this leader has had neither an acknowledgement nor a finished write.
+    fn stalled_for(&self, now: Monotonic) -> Option<Duration> {
+        let acked = (*self.inner.quorum_acked.lock())?;
+        Some(now.since(acked.max(self.inner.log.write_times().ended)))
+    }
+
+    /// A leader whose disk hangs must lose its lease, unless the other disks are no better.
+    fn may_renew(&self, now: Monotonic) -> bool {
+        let limit = self.inner.config.request_timeout();
+        self.stalled_for(now)
+            .is_some_and(|stalled| stalled <= limit || self.are_others_slow(now))
+    }
+
+    #[cfg_attr(feature = "mutations", without(SlowQuorumDeposes => false))]
+    fn are_others_slow(&self, now: Monotonic) -> bool {
+        now < *self.inner.others_slow_until.lock()
+    }
+
+    /// Asks the other voters about their disks while this leader is stalled. The answers arrive
+    /// before the lease would be given up. Runs until dropped.
+    async fn compare_disks(&self) {
+        let limit = self.inner.config.request_timeout();
+        loop {
+            self.inner.clock.next_tick(limit / 8).await;
+            let now = self.inner.clock.now().monotonic;
+            if self.stalled_for(now) >= Some(limit / 4) && self.may_renew(now) {
+                self.compare_disks_once(limit).await;
+            }
+        }
+    }
+
+    async fn compare_disks_once(&self, limit: Duration) {
+        let inner = &self.inner;
+        let (voters, others) = self.electorate();
+        // A voter that does not answer this leader may still answer the others.
+        let mut electors: BTreeSet<_> = others.iter().map(|(id, _)| *id).collect();
+        let requests = others.into_iter().map(|(id, voter)| async move {
+            let is_slow = inner.network.call(id, &voter, PATH_DISK, &()).await;
+            matches!(is_slow, Ok(Some(true))).then_some(id)
+        });
+        let mut responses: FuturesUnordered<_> = requests.collect();
+        while let Some(slow) = responses.next().await {
+            if slow.is_some_and(|id| electors.remove(&id)) && !is_majority(&voters, &electors) {
+                *inner.others_slow_until.lock() = inner.clock.now().monotonic + limit;
+                return;
+            }
+        }
+    }
+
+    /// Handles a stalled leader's question whether this member's disk is too slow for an election,
+    /// in which a vote has one request timeout for two syncs.
+    pub async fn on_disk_check(&self) -> bool {
+        let inner = &self.inner;
+        if inner.clock.now().monotonic < *inner.disk_slow_until.lock() {
+            return true;
+        }
+        let probe = timeout(inner.config.request_timeout() / 2, inner.log.probe());
+        let is_slow = probe.await.is_err();
+        if is_slow {
+            *inner.disk_slow_until.lock() = inner.clock.now().monotonic + SLOW_DISK_MEMORY;
+        }
+        is_slow
     }
 
     async fn renew_lease(&self, late: Duration) {
@@ -33,9 +103,7 @@ impl Quorum {
         let Some(acked) = *inner.quorum_acked.lock() else {
             return;
         };
-        // A leader whose disk hangs must lose its lease.
-        let progressed = acked.max(inner.log.write_times().ended);
-        if sent.since(acked) < late || sent.since(progressed) > inner.config.request_timeout() {
+        if sent.since(acked) < late || !self.may_renew(sent) {
             return;
         }
         let vote = inner.raft.metrics().borrow().vote;

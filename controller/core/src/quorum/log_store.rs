@@ -159,6 +159,15 @@ enum Job {
     Mark(oneshot::Sender<io::Result<()>>),
     /// Writes the vote and the checkpoints again from memory.
     Rewrite(oneshot::Sender<io::Result<()>>),
+    /// Syncs the directory, to see how fast the disk responds.
+    Probe(oneshot::Sender<io::Result<()>>),
+}
+
+impl Job {
+    /// A probe has nothing to write, so its duration would make the disk look faster than it is.
+    fn is_write(&self) -> bool {
+        !matches!(self, Self::Probe(_))
+    }
 }
 
 impl<D: Dir> LogStore<D> {
@@ -343,6 +352,11 @@ impl<D: Dir> LogStore<D> {
         self.submit(Job::Mark).await
     }
 
+    /// Returns once the earlier writes and one more sync have completed.
+    pub(super) async fn probe(&self) -> io::Result<()> {
+        self.submit(Job::Probe).await
+    }
+
     pub(super) fn dir(&self) -> &D {
         &self.shared.dir
     }
@@ -441,12 +455,14 @@ impl<D: Dir> Writer<D> {
             };
             let idle = job.is_none();
             if let Some(job) = job {
-                let started = self.timer.now().monotonic;
+                let (started, is_write) = (self.timer.now().monotonic, job.is_write());
                 run(&self.dir, &shared.state, job, &self.supervisor);
-                shared
-                    .write_times
-                    .lock()
-                    .record(started, self.timer.now().monotonic);
+                if is_write {
+                    shared
+                        .write_times
+                        .lock()
+                        .record(started, self.timer.now().monotonic);
+                }
             }
             self.mark_if_due(&shared.state, idle);
         }
@@ -467,8 +483,14 @@ impl<D: Dir> Writer<D> {
             };
             let idle = job.is_none();
             let started = self.timer.now().monotonic;
-            let replaces_file = !matches!(job, None | Some(Job::Append { .. }));
-            self.pass_time(disk, 2 * u32::from(replaces_file)).await;
+            let is_write = job.as_ref().is_some_and(Job::is_write);
+            let syncs = match job {
+                None | Some(Job::Append { .. }) => 0,
+                Some(Job::Probe(_)) => 1,
+                // The job replaces a file.
+                Some(_) => 2,
+            };
+            self.pass_time(disk, syncs).await;
             match job {
                 Some(Job::Append {
                     batches,
@@ -482,7 +504,7 @@ impl<D: Dir> Writer<D> {
                 Some(job) => run(&self.dir, &shared.state, job, &self.supervisor),
                 None => {}
             }
-            if !idle {
+            if is_write {
                 shared
                     .write_times
                     .lock()
@@ -560,6 +582,7 @@ fn run<D: Dir>(dir: &D, state: &Mutex<State<D>>, job: Job, supervisor: &Supervis
             complete(result, done, "cannot replace a damaged file", supervisor);
         }
         Job::Mark(done) => complete(mark(dir, state), done, CANNOT_MARK, supervisor),
+        Job::Probe(done) => complete(dir.sync(), done, "cannot sync the directory", supervisor),
     }
 }
 

@@ -60,8 +60,8 @@ pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
 pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
-    PATH_HISTORY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
-    PreVoteResponse, controller_name,
+    PATH_DISK, PATH_HISTORY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
+    PreVoteRequest, PreVoteResponse, controller_name,
 };
 pub use routes::Configured;
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
@@ -281,6 +281,10 @@ struct Inner {
     quorum_acked: Mutex<Option<Monotonic>>,
     /// When this leader sent the latest lease renewal that a majority granted.
     lease_renewed: Mutex<Monotonic>,
+    /// Until when this leader knows that no other could be elected, because their disks are slow.
+    others_slow_until: Mutex<Monotonic>,
+    /// Until when this member reports its disk as slow without another probe.
+    disk_slow_until: Mutex<Monotonic>,
     links: Mutex<Links>,
     /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
     leader_heard: Mutex<Option<Monotonic>>,
@@ -315,6 +319,7 @@ trait LogInfo: Send + Sync {
     fn write_times(&self) -> WriteTimes;
     fn tick(&self, now: Monotonic, interval: Duration);
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>>;
+    fn probe(&self) -> BoxFuture<'_, io::Result<()>>;
 }
 
 impl<D: Dir> LogInfo for LogStore<D> {
@@ -352,6 +357,10 @@ impl<D: Dir> LogInfo for LogStore<D> {
 
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(Self::mark_durable_end(self))
+    }
+
+    fn probe(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(Self::probe(self))
     }
 }
 
@@ -451,6 +460,8 @@ impl Quorum {
                 supervisor: supervisor.clone(),
                 quorum_acked: Mutex::new(None),
                 lease_renewed: Mutex::default(),
+                others_slow_until: Mutex::default(),
+                disk_slow_until: Mutex::default(),
                 leader_heard: Mutex::new(None),
                 change_turn: Semaphore::new(1),
                 followers,

@@ -46,6 +46,8 @@ pub const PATH_VOTE: &str = "/raft/v1/vote";
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, the leader's vote → whether its lease is renewed. Older releases lack this path.
 pub const PATH_LEASE: &str = "/raft/v1/lease";
+/// POST, `()` → whether the recipient's disk syncs slowly. Older releases lack this path.
+pub const PATH_DISK: &str = "/raft/v1/disk";
 /// POST, `()` → the recipient's `NodeReport`. Older releases lack this path.
 pub const PATH_LINK: &str = "/raft/v1/link";
 /// POST, a log index → the [`History`](super::History) before it. Older releases lack this path.

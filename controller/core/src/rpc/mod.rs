@@ -41,8 +41,8 @@ pub use self::nodes::NodeCheck;
 use crate::active::Active;
 use crate::feed;
 use crate::quorum::{
-    PATH_APPEND, PATH_HISTORY, PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT,
-    PATH_VOTE, Quorum,
+    PATH_APPEND, PATH_DISK, PATH_HISTORY, PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE,
+    PATH_SNAPSHOT, PATH_VOTE, Quorum,
 };
 
 /// Path prefix of admin requests forwarded by another controller.
@@ -94,6 +94,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_PRE_VOTE, post(raft::pre_vote))
         .route(PATH_SNAPSHOT, post(raft::snapshot))
         .route(PATH_LEASE, post(raft::lease))
+        .route(PATH_DISK, post(raft::disk))
         .route_layer(middleware::from_fn_with_state(
             rpc.clone(),
             headers::check_reachable,

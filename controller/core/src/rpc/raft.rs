@@ -45,6 +45,10 @@ pub(super) async fn lease(
     Json(rpc.quorum.on_lease(leader)).into_response()
 }
 
+pub(super) async fn disk(State(rpc): State<Rpc>, Payload(()): Payload<()>) -> Response {
+    Json(rpc.quorum.on_disk_check().await).into_response()
+}
+
 pub(super) async fn link(State(rpc): State<Rpc>, Payload(()): Payload<()>) -> Response {
     Json(rpc.quorum.on_link_check()).into_response()
 }

@@ -90,7 +90,7 @@ codes! {
         remedy: "the broker's log says what went wrong. A disk that hung is used again once it responds; \
             otherwise repair or replace it and start the broker again",
         details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove it from `log.dirs` to \
-            rebuild its replicas on the others. A disk counts as hung after 5 s.",
+            rebuild its replicas on the others. A disk counts as [hung](controller.md#a-hung-disk) after 5 s.",
         alert: Some("KuorumOfflineLogDirectory"),
     }
     DiskFull = "DISK_FULL", Critical, Cluster {
@@ -230,8 +230,8 @@ codes! {
         remedy: "check the disk and what else uses it; until it is repaired, stop that broker or move its \
             replicas away",
         details: "For most of the last 30 s, its syncs took over 100 ms and five times as long as the others', or \
-            over 1 s if no other is writing. Draining does not help, because writes wait for a drained \
-            broker too.",
+            over 1 s if no other is writing. Or it [hangs and stays online](controller.md#a-hung-disk). \
+            Draining does not help, because writes wait for a drained broker too.",
         alert: Some("KuorumSlowDisk"),
     }
     DamagedLogs = "DAMAGED_LOGS", Warning, Cluster {

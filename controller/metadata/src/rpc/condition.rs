@@ -6,6 +6,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::unverified::UnverifiedLogs;
+use crate::image::PartitionImage;
 
 /// The most damaged replicas that one heartbeat lists, which bounds its size.
 pub const MAX_DAMAGED: usize = 10_000;
@@ -18,10 +19,60 @@ pub struct Condition {
     pub damaged: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
     /// The brokers whose internal listener did not answer this broker's latest request.
     pub unreachable: BTreeSet<BrokerId>,
+    /// The leaders from which this broker has lately fetched as much as it could.
+    pub saturated: BTreeSet<BrokerId>,
     pub disks: BTreeMap<DirectoryId, DiskCondition>,
+    /// How each log directory that has not failed responds. Older brokers report none.
+    pub syncs: BTreeMap<DirectoryId, SyncStatus>,
     pub unverified: UnverifiedLogs,
     /// Whether the broker can neither open files nor accept connections.
     pub lacks_descriptors: bool,
+}
+
+/// How a log directory's disk responds, from the best status to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SyncStatus {
+    /// A sync has just completed in time, and no operation was late recently.
+    InTime,
+    /// There is no recent sync to judge by.
+    Idle,
+    /// An operation is late, or recently was.
+    Late,
+    /// All operations have been late for several seconds.
+    Hung,
+}
+
+/// What the active controller has concluded about a hung disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HangVerdict {
+    /// No other disk syncs in time, so the directory is used as usual.
+    Shared,
+    /// Some partition needs the directory. It stays online, and only the replicas that others can
+    /// replace give up their roles.
+    Needed,
+    /// Every partition can do without the directory, so it goes offline until it recovers.
+    Dispensable,
+}
+
+/// What a heartbeat's response says about the cluster's disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskOrders {
+    /// Whether to sync idle disks, so that a late disk can be compared with them.
+    pub probe: bool,
+    /// The verdicts on the hung directories of all brokers. An undecided one is absent.
+    pub hung: BTreeMap<DirectoryId, HangVerdict>,
+}
+
+impl DiskOrders {
+    /// Returns the replicas whose disks are hung while others work, but which stay online.
+    pub fn hung_replicas(&self, partition: &PartitionImage) -> BTreeSet<BrokerId> {
+        let is_hung = |replica: &BrokerId| {
+            let directory = partition.directory(*replica);
+            directory.and_then(|directory| self.hung.get(&directory)) == Some(&HangVerdict::Needed)
+        };
+        partition.replicas.iter().copied().filter(is_hung).collect()
+    }
 }
 
 /// The condition of the disk that holds one of a node's directories.

@@ -7,7 +7,7 @@ use kuorum_metadata::command::{Command, Reassign, ReassignPartition};
 use kuorum_metadata::record::{
     ConfigResource, LeaderRecoveryState, MetadataRecord, PartitionChange,
 };
-use kuorum_metadata::rpc::condition::DiskCondition;
+use kuorum_metadata::rpc::condition::{DiskCondition, HangVerdict, SyncStatus};
 use kuorum_metadata::rpc::{AlterPartition, AlterPartitionRequest};
 use kuorum_protocol::{BrokerId, Offset};
 use kuorum_rules::restarts::{LeaderReturn, at_risk};
@@ -35,6 +35,11 @@ fn report(world: &mut World, broker: i32, faults: &str) {
                 condition.damaged = [(world.image.topic("a").unwrap().id, [0].into())].into()
             }
             "full" => condition.disks.entry(home(broker)).or_default().is_full = true,
+            "fast" => _ = condition.syncs.insert(home(broker), SyncStatus::InTime),
+            "idle" => _ = condition.syncs.insert(home(broker), SyncStatus::Idle),
+            "late" => _ = condition.syncs.insert(home(broker), SyncStatus::Late),
+            "hung" => _ = condition.syncs.insert(home(broker), SyncStatus::Hung),
+            "saturated-by-1" => condition.saturated.extend(ids("1")),
             "lagging" => beat.metadata_offset = 0,
             "no-files" => condition.lacks_descriptors = true,
             "drained" => {
@@ -77,6 +82,8 @@ fn the_most_suitable_replica_leads() {
         (3, "1,2,3", "1:2,3", 2, "1"),
         (3, "1,2,3", "2:1 3:1 1:2,3", 2, "1"),
         (3, "1,2,3", "3:1", 1, ""),
+        (3, "1,2,3", "1:2,3 2:saturated-by-1", 1, ""),
+        (5, "1,2,3", "4:1 5:1 2:saturated-by-1", 1, ""),
         (3, "1,2,3", "3:1 1:3", 1, ""),
         (3, "1,2,3", "3:1,2", 1, "3"),
         (3, "1,2,3", "2:1 3:1 1:paused", 1, ""),
@@ -251,7 +258,56 @@ fn a_broker_that_lags_the_metadata_is_elected_last_until_it_catches_up() {
     }
 }
 
-/// The leader proposes an ISR. Older brokers send no high watermark.
+#[test]
+fn a_hung_disk_gives_up_only_what_a_member_that_syncs_in_time_can_take() {
+    use HangVerdict::{Dispensable, Needed, Shared};
+    // The replicas of a second topic and the faults. Then the verdict on broker 1's disk, and the
+    // leaders of both topics while that disk is online.
+    let rows = [
+        ("1,2,3", "1:late 2:fast 3:fast", None, [1, 1]),
+        ("1,2,3", "1:hung 2:fast 3:fast", Some(Dispensable), [1, 1]),
+        ("1,2,3", "1:hung 2:hung 3:hung", Some(Shared), [1, 1]),
+        ("1,2,3", "1:hung 2:late 3:late", Some(Shared), [1, 1]),
+        ("1,2,3", "1:hung 2:late 3:idle", None, [1, 1]),
+        ("1,2,3", "2:hung 1:hung 3:fast", Some(Needed), [3, 3]),
+        ("1", "1:hung 2:fast 3:fast", Some(Needed), [2, 1]),
+        ("1,2", "2:hung 1:hung 3:fast", Some(Needed), [3, 1]),
+        // Broker 3 runs an older release.
+        ("1", "1:hung 2:hung", Some(Dispensable), [1, 1]),
+    ];
+    for row @ (replicas, faults, verdict, leaders) in rows {
+        let mut world = cluster(3, "1,2,3");
+        world.topic("b", replicas);
+        run(&mut world, 1, "1:idle 2:idle 3:idle");
+        run(&mut world, 2, faults);
+        let mut beat = world.heartbeat(3);
+        beat.condition.syncs = [(home(3), SyncStatus::Idle)].into();
+        let orders = world.send(&beat).unwrap().disks.unwrap();
+        assert!(orders.probe, "{row:?}");
+        assert_eq!(orders.hung.get(&home(1)).copied(), verdict, "{row:?}");
+        assert_eq!(
+            ["a", "b"].map(|topic| leader(&world, topic)),
+            leaders,
+            "{row:?}"
+        );
+        run(&mut world, 1, "1:fast 2:fast 3:fast");
+        assert_eq!(world.beat(3).disks, Some(Default::default()), "{row:?}");
+    }
+}
+
+#[test]
+fn a_hung_disk_that_stays_online_is_reported_as_slow() {
+    let mut world = cluster(3, "1,2,3");
+    for broker in [1, 2, 3, 1, 2, 3] {
+        let mut beat = world.heartbeat(broker);
+        beat.condition.syncs = [(home(broker), SyncStatus::Hung)].into();
+        beat.condition.disks = [(home(broker), DiskCondition::default())].into();
+        world.send(&beat).unwrap();
+    }
+    assert_eq!(world.soft.impairments().slow_disks().count(), 3);
+}
+
+/// The leader proposes an ISR. It sends its high watermark only if it is stalled.
 fn propose(world: &mut World, members: &str, high_watermark: Option<i64>) {
     let (partition, sender) = (world.partition("a", 0), leader(world, "a"));
     let with_epoch = |member: BrokerId| (member, world.epoch(member.0));
@@ -280,6 +336,20 @@ fn a_leader_hands_over_instead_of_shrinking_below_the_minimum() {
         ("2:full", "2", "1", Some(5), "leader=3 epoch=1 isr=1,2,3"),
         (
             "2:full 3:drained",
+            "2",
+            "1",
+            Some(5),
+            "leader=1 epoch=0 isr=1 elr=2,3",
+        ),
+        (
+            "3:saturated-by-1",
+            "2",
+            "1",
+            Some(5),
+            "leader=1 epoch=0 isr=1 elr=2,3",
+        ),
+        (
+            "1:hung 2:hung 3:hung",
             "2",
             "1",
             Some(5),

@@ -43,7 +43,7 @@ impl World {
             self.with_partition(broker, number, |it, now, fx| it.journal_committed(now, fx));
         }
         if let Some(commit) = journal.begin_commit() {
-            let delay = self.sync_time();
+            let delay = self.sync_time(broker);
             self.plan_in(
                 delay,
                 WorldEvent::CommitDone {

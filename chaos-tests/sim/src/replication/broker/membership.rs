@@ -97,7 +97,8 @@ impl World {
             return;
         };
         let unverified = process.replicas.unverified();
-        let want_fence = unverified.is_none();
+        let (is_offline, directory) = (node.is_offline, node.directory);
+        let want_fence = unverified.is_none() || is_offline == Some(true);
         let mut condition = node.condition.clone();
         condition.unverified = unverified.unwrap_or_default();
         let request = HeartbeatRequest {
@@ -106,9 +107,9 @@ impl World {
             metadata_offset: process.image.offset(),
             want_fence,
             want_shut_down: process.leaving.is_some(),
-            offline_directories: Vec::new(),
+            offline_directories: Vec::from_iter((is_offline == Some(true)).then_some(directory)),
             interval_ms: None,
-            online_again: Vec::new(),
+            online_again: Vec::from_iter((is_offline == Some(false)).then_some(directory)),
             condition,
             hold: Some(HoldReport {
                 is_out_of_time: (process.leaving)

@@ -264,7 +264,7 @@ impl World {
         if replica.flush.is_none() {
             return;
         }
-        let delay = self.sync_time();
+        let delay = self.sync_time(broker);
         self.plan_in(
             delay,
             WorldEvent::FlushDone {
@@ -275,7 +275,10 @@ impl World {
         );
     }
 
-    pub(super) fn sync_time(&mut self) -> Duration {
+    pub(super) fn sync_time(&mut self, broker: BrokerId) -> Duration {
+        if self.nodes[&broker].is_hung() {
+            return self.hung_sync_time();
+        }
         let slow = self.rough && self.random.below(100) == 0;
         if slow {
             self.between(20_000, 700_000)

@@ -34,6 +34,9 @@ impl World {
             Message::HeartbeatAnswer { number, reply } => {
                 if let Some(reply) = &reply {
                     self.hold_as_asked(broker, number, reply);
+                    if let Some(orders) = &reply.disks {
+                        self.follow_disk_orders(broker, orders);
+                    }
                 }
                 let may_shut_down = reply.is_some_and(|reply| reply.may_shut_down);
                 let Some(process) = &mut self.node(broker).process else {

@@ -2,7 +2,7 @@
 
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::condition::DiskCondition;
-use kuorum_rules::impairments::Impairments;
+use kuorum_rules::impairments::{Impairments, SLOW_SYNC_MS};
 
 use super::finding::{Finding, Item};
 use super::voters::Checked;
@@ -17,8 +17,10 @@ pub(super) fn findings(impairments: &Impairments, voters: &[Checked]) -> [Findin
     let short = brokers.chain(controllers).filter(|(_, disk)| disk.is_low);
     let (full, low): (Vec<_>, Vec<_>) = short.partition(|(_, disk)| disk.is_full);
     let slow = impairments.slow_disks().map(|(id, disk)| {
-        let ms = disk.sync_ms.unwrap_or_default();
-        Item::broker(id).detail(format!("{} (syncs take {ms} ms)", disk.path))
+        // A disk that has just hung has no median yet, or that of its earlier syncs.
+        let slow_ms = disk.sync_ms.filter(|ms| *ms >= SLOW_SYNC_MS);
+        let time = slow_ms.map_or("seconds".to_owned(), |ms| format!("{ms} ms"));
+        Item::broker(id).detail(format!("{} (syncs take {time})", disk.path))
     });
     [
         Finding::new(HealthCode::DiskFull, full.into_iter().map(with_space)),

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::elections::{ALL, others};
 use super::members::Members;
-use crate::quorum::{ControllerId, QuorumConfig, Threads};
+use crate::quorum::{ControllerId, ProposeError, QuorumConfig, Threads};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -116,6 +116,66 @@ async fn renewals_cover_a_stalled_leader_only_for_a_while() {
         start.elapsed()
     );
     assert!(!members.controllers[&stalled].may_decide());
+}
+
+/// Makes syncs take 3 s on the active controller and on `slow_followers` others. Returns whether it
+/// stays active and commits.
+fn outlasts_slow_syncs(slow_followers: usize) -> bool {
+    const BEGINS: Duration = Duration::from_secs(30);
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut members = Members::new(1, &QuorumConfig::default());
+        let slow = Threads::SlowDisk {
+            sync: ms(3_000),
+            after: BEGINS,
+        };
+        (members.threads).extend(
+            ALL.into_iter()
+                .take(1 + slow_followers)
+                .map(|id| (id, slow)),
+        );
+        members.found().await;
+        let active = members.active(&ALL).await;
+        assert_eq!(active, ALL[0], "the founder leads");
+        sleep(BEGINS + ms(1_000)).await;
+        let commits = async {
+            for _ in 0..3 {
+                let batch = RecordBatch {
+                    controller_epoch: ControllerEpoch(0),
+                    decided_at: Timestamp::NONE,
+                    records: Vec::new(),
+                };
+                members.quorum(active).propose(batch).await?;
+            }
+            Ok::<_, ProposeError>(())
+        };
+        let lapse = async {
+            while members.controllers[&active].may_decide() {
+                sleep(ms(20)).await;
+            }
+        };
+        tokio::select! {
+            done = timeout(ms(60_000), commits) => done.unwrap().is_ok(),
+            () = lapse => false,
+        }
+    })
+}
+
+/// On shared storage the leader lost its lease at the first write, and no election could finish.
+#[test]
+fn a_slow_leader_stays_unless_the_others_could_elect_a_faster_one() {
+    assert_eq!([0, 1, 2].map(outlasts_slow_syncs), [false, true, true]);
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+#[ignore = "a mutation: `make faults-mutations` runs it"]
+fn mutation_a_slow_quorum_loses_its_leader() {
+    use kuorum_mutations::{Mutation, without};
+    assert!(!without(Some(Mutation::SlowQuorumDeposes), || {
+        outlasts_slow_syncs(2)
+    }));
 }
 
 #[tokio::test(start_paused = true)]

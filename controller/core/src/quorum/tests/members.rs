@@ -24,9 +24,9 @@ use uuid::Uuid;
 use super::fresh;
 use crate::active::Active;
 use crate::quorum::{
-    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_HISTORY, PATH_IDENTITY,
-    PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads,
-    TypeConfig, controller_name,
+    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_DISK, PATH_HISTORY,
+    PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum,
+    QuorumConfig, Threads, TypeConfig, controller_name,
 };
 
 /// The latency of a request.
@@ -165,7 +165,14 @@ impl Transport for Wire {
             };
             let response = match member {
                 _ if is_old
-                    && [PATH_PRE_VOTE, PATH_LEASE, PATH_LINK, PATH_HISTORY].contains(&path) =>
+                    && [
+                        PATH_PRE_VOTE,
+                        PATH_LEASE,
+                        PATH_DISK,
+                        PATH_LINK,
+                        PATH_HISTORY,
+                    ]
+                    .contains(&path) =>
                 {
                     not_found()
                 }
@@ -247,6 +254,7 @@ async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
             serde_json::to_vec(&member.on_snapshot(request).await)
         }
         PATH_LEASE => serde_json::to_vec(&member.on_lease(serde_json::from_slice(body).unwrap())),
+        PATH_DISK => serde_json::to_vec(&member.on_disk_check().await),
         PATH_LINK => serde_json::to_vec(&member.on_link_check()),
         PATH_HISTORY => serde_json::to_vec(&member.history(serde_json::from_slice(body).unwrap())),
         PATH_IDENTITY => serde_json::to_vec(&member.info()),

@@ -1,0 +1,49 @@
+//! Tells a leader whose records reach no follower from one whose followers are merely overloaded.
+
+use std::time::Duration;
+
+use kuorum_protocol::Monotonic;
+
+/// Why no in-sync follower keeps up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LagCause {
+    /// Records have waited for the whole lag time, and no follower's offset has advanced.
+    Stall,
+    /// A follower has advanced although it lags.
+    Overload,
+    /// Neither has happened yet. A follower's lag can begin before the records' wait.
+    Unknown,
+}
+
+/// The latest progress of a leader's in-sync followers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StallWatch {
+    progressed_at: Monotonic,
+    was_lagging: bool,
+}
+
+impl StallWatch {
+    /// Starts the wait of records, which a new leader or an append to a replicated log begins.
+    pub(crate) fn waiting_since(now: Monotonic) -> Self {
+        Self {
+            progressed_at: now,
+            was_lagging: false,
+        }
+    }
+
+    /// Notes that a follower's offset has advanced, and whether it still lags.
+    pub(crate) fn advanced(&mut self, is_lagging: bool, now: Monotonic) {
+        (self.progressed_at, self.was_lagging) = (now, is_lagging);
+    }
+
+    #[cfg_attr(feature = "mutations", without(SlowFollowersDepose => LagCause::Stall))]
+    pub(crate) fn cause(&self, lag_time: Duration, now: Monotonic) -> LagCause {
+        if now.since(self.progressed_at) >= lag_time {
+            LagCause::Stall
+        } else if self.was_lagging {
+            LagCause::Overload
+        } else {
+            LagCause::Unknown
+        }
+    }
+}

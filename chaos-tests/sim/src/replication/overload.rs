@@ -1,0 +1,161 @@
+//! Probes with saturated links and hung disks. A sign that has an innocent cause, or that all
+//! brokers show, must move no leader.
+
+use std::time::Duration;
+
+use kuorum_metadata::PartitionImage;
+use kuorum_metadata::rpc::condition::{DiskOrders, HangVerdict, SyncStatus};
+use kuorum_protocol::{BrokerId, LeaderEpoch};
+use kuorum_replication::isr::Replicas;
+
+use super::World;
+use super::broker::Node;
+use super::network::Peer;
+
+impl Node {
+    pub(super) fn is_hung(&self) -> bool {
+        self.condition.syncs.get(&self.directory) == Some(&SyncStatus::Hung)
+    }
+}
+
+impl World {
+    /// Runs the probe that the seed selects. Half of the seeds run none, which saves time.
+    pub(super) fn probe_overload(&mut self) {
+        match self.plan.seed % 8 {
+            1 => self.probe_slow_followers(),
+            3 => self.probe_waiting_for_a_turn(),
+            5 => self.probe_all_disks_hung(),
+            7 => self.probe_some_disks_hung(),
+            _ => {}
+        }
+    }
+
+    /// Followers get records regularly, but fewer than are written. They report nothing, as those
+    /// of an older release.
+    fn probe_slow_followers(&mut self) {
+        self.network.saturate(self.plan.replica_lag_time_max / 8);
+        self.write_without_elections("the followers were slow");
+    }
+
+    /// Followers get no records at all, because other partitions fill their links.
+    fn probe_waiting_for_a_turn(&mut self) {
+        let brokers: Replicas = self.nodes.keys().copied().collect();
+        for broker in &brokers {
+            self.node(*broker).condition.saturated.clone_from(&brokers);
+            self.network.drop_large(Peer::Broker(*broker));
+        }
+        self.write_without_elections("the links were saturated");
+    }
+
+    fn probe_all_disks_hung(&mut self) {
+        self.set_syncs(|_| SyncStatus::Late);
+        self.run_for(Duration::from_millis(500));
+        self.set_syncs(|_| SyncStatus::Hung);
+        self.write_without_elections("all disks were hung");
+    }
+
+    /// Writes with `acks=1` for longer than the followers may lag, and then ends the fault.
+    fn write_without_elections(&mut self, fault: &str) {
+        let before = self.leader_epochs();
+        let client = self.clients.add_unreplicated_producer(0);
+        let lag_time = self.plan.replica_lag_time_max;
+        for _ in 0..60 {
+            if self.is_answered(client) {
+                self.send_at_once(client, 40);
+            }
+            self.run_for(lag_time / 24);
+        }
+        self.end_overload();
+        if self.leader_epochs() != before && self.checkers.found().is_none() {
+            self.not_healed(format!("a leader moved because {fault}"));
+        }
+    }
+
+    /// The disks of a partition's leader and of further members hang, until only one member syncs in
+    /// time. That one must lead, and only the hung members that the minimum ISR needs may stay.
+    fn probe_some_disks_hung(&mut self) {
+        let before = self.partition_image(0);
+        let Some(sound) = (before.isr.iter().copied()).find(|id| Some(*id) != before.leader) else {
+            return;
+        };
+        let all_but_one = self.random.below(2) == 0;
+        let is_hung = |broker| Some(broker) == before.leader || (all_but_one && broker != sound);
+        self.set_syncs(|broker| match is_hung(broker) {
+            true => SyncStatus::Late,
+            false => SyncStatus::InTime,
+        });
+        self.run_for(Duration::from_millis(500));
+        self.set_syncs(|broker| match is_hung(broker) {
+            true => SyncStatus::Hung,
+            false => SyncStatus::InTime,
+        });
+        let in_time = before.isr.iter().filter(|member| !is_hung(**member));
+        let min_isr = self.plan.topic_of(0).min_isr.min(before.isr.len());
+        let size = in_time.count().max(min_isr);
+        let settled = self.run_until(Duration::from_secs(2), |world| {
+            let partition = world.partition_image(0);
+            partition.leader.is_some_and(|leader| !is_hung(leader)) && partition.isr.len() == size
+        });
+        if !settled && self.checkers.found().is_none() {
+            let PartitionImage { leader, isr, .. } = self.partition_image(0);
+            return self.not_healed(format!("with hung disks, {leader:?} leads the ISR {isr:?}"));
+        }
+        self.end_overload();
+    }
+
+    fn end_overload(&mut self) {
+        self.network.mend_all();
+        self.set_syncs(|_| SyncStatus::Late);
+        self.run_for(Duration::from_millis(500));
+        self.set_syncs(|_| SyncStatus::InTime);
+        self.await_convergence("the cluster did not recover from overload");
+        for node in self.nodes.values_mut() {
+            node.condition.saturated.clear();
+        }
+    }
+
+    fn set_syncs(&mut self, status: impl Fn(BrokerId) -> SyncStatus) {
+        for (broker, node) in &mut self.nodes {
+            node.condition.syncs = [(node.directory, status(*broker))].into();
+            node.is_offline = node.is_offline.map(|was| was && node.is_hung());
+        }
+    }
+
+    /// A hung disk's syncs take a tenth of the lag time, as 3 s do by default.
+    pub(super) fn hung_sync_time(&self) -> Duration {
+        self.plan.replica_lag_time_max / 10
+    }
+
+    /// Carries out what a heartbeat's response says about disks, once the broker reports on its own.
+    pub(super) fn follow_disk_orders(&mut self, broker: BrokerId, orders: &DiskOrders) {
+        let node = self.node(broker);
+        let Some(status) = node.condition.syncs.get(&node.directory).copied() else {
+            return;
+        };
+        if node.is_hung() && orders.hung.get(&node.directory) == Some(&HangVerdict::Dispensable) {
+            node.is_offline = Some(true);
+        }
+        for number in self.nodes[&broker].hosted() {
+            let (topic, index) = self.partitions[number];
+            let image = self.nodes[&broker].image();
+            let Some(partition) = image.and_then(|image| image.partition(topic, index)) else {
+                continue;
+            };
+            let hung = orders.hung_replicas(partition);
+            self.with_partition(broker, number, |replica, now, effects| {
+                replica.on_hung_followers(&hung, status == SyncStatus::InTime, now, effects);
+            });
+        }
+    }
+
+    fn partition_image(&self, number: usize) -> PartitionImage {
+        let (topic, index) = self.partitions[number];
+        let partition = self.controller.image().partition(topic, index);
+        PartitionImage::clone(partition.expect("no topic is deleted"))
+    }
+
+    fn leader_epochs(&self) -> Vec<LeaderEpoch> {
+        let partitions = (0..self.partitions.len()).map(|number| self.partition_image(number));
+        partitions.map(|partition| partition.leader_epoch).collect()
+    }
+}
