@@ -1,7 +1,8 @@
 //! Decides from the brokers' reports which links between them are down, and whose fault that is.
 //!
 //! Invariant: a link counts as down only if its target was running while it did not answer. A dead
-//! or paused broker is left to its session timeout.
+//! or paused broker is left to its session timeout. Links that fail or recover at about the same time
+//! count as doing so together, or the order of the heartbeats would decide who is at fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,10 @@ const HOLD_DOWN: Duration = Duration::from_secs(5);
 enum Link {
     Reported,
     TargetHeard(Monotonic),
-    Down { last_reported: Monotonic },
+    /// The link was last reported at this time.
+    Down(Monotonic),
+    /// The link is no longer reported. It was down at this time.
+    Withdrawn(Monotonic),
 }
 
 /// The links that brokers have reported as failing, each from the reporter to its target.
@@ -47,22 +51,31 @@ impl Links {
             match *link {
                 Link::Reported => {}
                 Link::TargetHeard(at) if now.since(at) < CONFIRM_AFTER => {}
-                _ => *link = Link::Down { last_reported: now },
+                _ => *link = Link::Down(now),
             }
         }
         self.reported.retain(|(from, to), link| {
             if *to == sender && matches!(link, Link::Reported) {
                 *link = Link::TargetHeard(now);
             }
-            let is_withdrawn = *from == sender && !unreachable.contains(to);
-            let is_held = match *link {
-                Link::Down { last_reported } => now.since(last_reported) < HOLD_DOWN,
-                _ => false,
-            };
-            is_active(*from) && is_active(*to) && (!is_withdrawn || is_held)
+            if *from == sender && !unreachable.contains(to) {
+                match *link {
+                    Link::Reported | Link::TargetHeard(_) => return false,
+                    Link::Down(at) | Link::Withdrawn(at) => *link = Link::Withdrawn(at),
+                }
+            }
+            is_active(*from) && is_active(*to)
         });
-        let links = self.reported.iter();
-        let down = links.filter(|(_, link)| matches!(link, Link::Down { .. }));
+        let is_held =
+            |link: &Link| matches!(link, Link::Withdrawn(at) if now.since(*at) < HOLD_DOWN);
+        if !self.reported.values().any(is_held) {
+            (self.reported).retain(|_, link| !matches!(link, Link::Withdrawn(_)));
+        }
+        let is_confirmed = |link: &Link| matches!(link, Link::Down(_) | Link::Withdrawn(_));
+        let all_are_confirmed = self.reported.values().all(is_confirmed);
+        let down = self.reported.iter().filter(|(ends, link)| {
+            is_confirmed(link) && (all_are_confirmed || self.down.contains(ends))
+        });
         let down: BTreeSet<_> = down.map(|(ends, _)| *ends).collect();
         let mut cut_off = at_fault(&down);
         cut_off.retain(|broker| !is_saturated(*broker));

@@ -132,6 +132,27 @@ fn transactions_are_coordinated_away_from_a_broken_link() {
     assert_eq!(leader(&world, "a"), 1);
 }
 
+/// The links to one broker were confirmed first, or expired last, so that it alone seemed cut off.
+#[test]
+fn nobody_is_blamed_when_all_links_fail_and_recover_at_about_the_same_time() {
+    let mut world = cluster(3, "1,2,3");
+    let steps = [
+        (1, "2:1 3:1"),
+        (8, "1:2,3 2:1,3 3:1,2"),
+        (2, "2:1 3:1"),
+        (8, ""),
+    ];
+    for (seconds, faults) in steps {
+        for broker in [1, 2, 3].repeat(seconds) {
+            world.pass(333);
+            report(&mut world, broker, faults);
+            world.tick();
+        }
+        assert_eq!(world.line("a"), "leader=1 epoch=0 isr=1,2,3", "{faults}");
+    }
+    assert!(world.soft.impairments().links().down().is_empty());
+}
+
 #[test]
 fn a_broker_that_resumes_after_a_pause_is_not_blamed() {
     let mut world = cluster(3, "1,2,3");
