@@ -41,6 +41,7 @@ fn reply(number: u64, metadata_offset: i64, is_planned: bool) -> HeartbeatReply 
         fenced: false,
         caught_up: true,
         may_shut_down: false,
+        disks: None,
         hold: Some(HoldRequest {
             id: id(number),
             session_ms: 2_000,

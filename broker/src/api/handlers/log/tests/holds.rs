@@ -24,6 +24,7 @@ fn reply(broker: &TestBroker, session_ms: u64, is_planned: bool) {
         fenced: false,
         caught_up: true,
         may_shut_down: false,
+        disks: None,
         hold: Some(HoldRequest {
             id: HoldRequestId {
                 controller_epoch: ControllerEpoch(1),
