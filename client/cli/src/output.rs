@@ -1,8 +1,8 @@
 //! Output helpers for tables, JSON, notes and prompts.
 //!
 //! Invariant: stdout carries only results. A closed pipe ends the command quietly, except for
-//! `produce`, which still has input to send, and after [`fail_on_closed_pipe`]. Control characters
-//! in user-chosen names are escaped.
+//! `produce`, which still has input to send, and after [`fail_on_closed_pipe`]. Control
+//! characters, direction marks and line separators in user-chosen text are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -26,23 +26,51 @@ pub(crate) enum Output {
     Json,
 }
 
-/// Escapes control characters, as in `\r` or `\u{1b}`. Group and client names may contain them, and
-/// the terminal would interpret them.
-pub(crate) fn visible(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return text.into();
-    }
-    let mut visible = String::with_capacity(text.len() + 8);
-    for letter in text.chars() {
-        match letter.is_control() {
-            true => visible.extend(letter.escape_default()),
-            false => visible.push(letter),
-        }
-    }
-    visible.into()
+/// Whether a terminal or log viewer would interpret the character: a control character, a mark that
+/// changes the direction of text, or a line or paragraph separator.
+pub(crate) fn is_unprintable(letter: char) -> bool {
+    letter.is_control()
+        || matches!(
+            letter,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
 }
 
-/// Writes a message to stderr, escaping all control characters except line breaks. If the message
+/// Escapes unprintable characters, as in `\r` or `\u{202e}`. Group and client names may contain them.
+pub(crate) fn visible(text: &str) -> Cow<'_, str> {
+    escaped(text, is_unprintable, |letter| {
+        letter.escape_default().to_string()
+    })
+}
+
+/// Escapes unprintable characters other than line feeds and tabs, as in `\u202e`. JSON keeps its
+/// value, because such characters occur only in its strings.
+pub(crate) fn visible_json(text: &str) -> Cow<'_, str> {
+    let needs_escape = |letter| is_unprintable(letter) && !matches!(letter, '\n' | '\t');
+    escaped(text, needs_escape, |letter| {
+        format!("\\u{:04x}", u32::from(letter))
+    })
+}
+
+fn escaped(
+    text: &str,
+    needs_escape: impl Fn(char) -> bool,
+    escape: impl Fn(char) -> String,
+) -> Cow<'_, str> {
+    if !text.contains(&needs_escape) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len() + 8);
+    for letter in text.chars() {
+        match needs_escape(letter) {
+            true => escaped.push_str(&escape(letter)),
+            false => escaped.push(letter),
+        }
+    }
+    escaped.into()
+}
+
+/// Writes a message to stderr, escaping unprintable characters except line breaks. If the message
 /// includes a user-chosen name, pass that through [`visible`] first to escape its line breaks too.
 pub(crate) fn note(text: &str) {
     let lines: Vec<_> = text.split('\n').map(visible).collect();
@@ -100,9 +128,9 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print_raw(&visible(line))
 }
 
-/// Writes text for programs to stdout, as it is.
+/// Writes JSON, or text that is laid out with line feeds and tabs, to stdout.
 pub(crate) fn print_raw(text: &str) -> Result<(), Failure> {
-    written(writeln!(io::stdout().lock(), "{text}"))
+    written(writeln!(io::stdout().lock(), "{}", visible_json(text)))
 }
 
 /// Writes a value as JSON.
@@ -199,18 +227,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_are_escaped() {
+    fn unprintable_characters_are_escaped() {
         for (name, shown) in [
             ("billing", "billing"),
             ("billing\r", r"billing\r"),
             ("\u{1b}[2J\u{1b}[31mX", r"\u{1b}[2J\u{1b}[31mX"),
             ("a\nb\tc\u{7f}\u{9b}d", r"a\nb\tc\u{7f}\u{9b}d"),
+            ("a\u{202e}b\u{2066}c", r"a\u{202e}b\u{2066}c"),
+            ("\u{200e}\u{200f}\u{61c}", r"\u{200e}\u{200f}\u{61c}"),
+            ("a\u{2028}b\u{2029}c\u{85}", r"a\u{2028}b\u{2029}c\u{85}"),
+            // Persian needs its zero-width non-joiner.
+            ("می\u{200c}شود", "می\u{200c}شود"),
             // Non-ASCII letters, backslashes and quotes stay unchanged, so escaping already escaped
             // text has no effect.
             ("zahlungen-é \\r \"", "zahlungen-é \\r \""),
         ] {
             assert_eq!(visible(name), shown);
         }
+    }
+
+    #[test]
+    fn escaped_json_keeps_its_value_and_layout() {
+        let value = serde_json::json!({ "a\u{202e}": "\\\u{2028}\u{9b}é\n" });
+        let text = serde_json::to_string_pretty(&value).unwrap();
+        let shown = visible_json(&text);
+        assert_eq!(
+            shown,
+            format!("{{\n  {}\n}}", r#""a\u202e": "\\\u2028\u009bé\n""#)
+        );
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(&shown).unwrap(),
+            value
+        );
     }
 
     #[test]

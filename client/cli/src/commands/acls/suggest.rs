@@ -21,7 +21,7 @@ use crate::Global;
 use crate::admin::Admin;
 use crate::commands::users;
 use crate::failure::Failure;
-use crate::output::{Output, counted, json, list, note, print_line, visible};
+use crate::output::{Output, counted, is_unprintable, json, list, note, print_line, visible};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -214,7 +214,7 @@ fn option(name: &str, value: &str) -> Result<String, &'static str> {
     if value.ends_with(WILDCARD) {
         return Err("the name would be read as a wildcard");
     }
-    if value.is_empty() || value.ends_with('…') || value.contains(char::is_control) {
+    if value.is_empty() || value.ends_with('…') || value.contains(is_unprintable) {
         return Err(UNSAFE);
     }
     // With `=`, a value that starts with a dash is not read as an option.

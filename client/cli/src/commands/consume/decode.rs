@@ -16,7 +16,7 @@ use crate::Global;
 use crate::command_config::properties;
 use crate::failure::Failure;
 use crate::format::to_json;
-use crate::output::note;
+use crate::output::{note, visible_json};
 
 /// Confluent's clients also take these without the prefix.
 const LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
@@ -107,7 +107,7 @@ impl Decoding {
 
     /// Appends a line of JSON. Decoded text is spliced in, because parsing it would round numbers.
     pub(super) async fn write_json(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
-        out.extend(to_json(record).to_string().into_bytes());
+        out.extend_from_slice(visible_json(&to_json(record).to_string()).as_bytes());
         out.pop();
         for (part, is_key) in [("key", true), ("value", false)] {
             let is_string = matches!(
@@ -126,7 +126,7 @@ impl Decoding {
                 None => continue,
             };
             out.extend(format!(",\"{part}_{suffix}\":").into_bytes());
-            out.extend(json);
+            out.extend_from_slice(visible_json(&String::from_utf8_lossy(&json)).as_bytes());
         }
         out.extend(b"}\n");
     }
