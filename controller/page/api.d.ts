@@ -77,6 +77,11 @@ declare namespace Api {
     problem_count: number
     problems: Array<string>
   }
+  type ArchiveSize = {
+    at_ms: number
+    bytes: number
+    objects: number
+  }
   type ArchiveSource = {
     prefix: string
     state: ArchiveSourceState
@@ -87,16 +92,23 @@ declare namespace Api {
     chunk_bytes: number
     health: Health
     interval_ms: number
+    last_verified?: null | ArchiveVerified
     newest_point?: string | null
     newest_point_age_ms?: number | null
     prefix?: string | null
     ready: boolean
     refilling_partitions?: number
     retention_ms: number
+    size?: null | ArchiveSize
     sources: Array<ArchiveSource>
     tiered_partitions: number
     url?: string | null
     verification?: null | ArchiveJob
+  }
+  type ArchiveVerified = {
+    at_ms: number
+    point: string
+    problem_count: number
   }
   type AssignedTopic = {
     partitions: Array<number>
@@ -185,6 +197,11 @@ declare namespace Api {
     state: BrokerState
     version: string
   }
+  type BrokerDisk = {
+    available_bytes: number
+    id: number
+    used_bytes: number
+  }
   type BrokerRates = RateSeries & {
     id: number
   }
@@ -214,6 +231,15 @@ declare namespace Api {
     request: string
     topic?: string | null
   }
+  type ClientRefusal = {
+    at_ms: number
+    count: number
+    error: string
+    message?: string | null
+    request: string
+    since_ms: number
+    topic?: string | null
+  }
   type ClientTotal = {
     addresses: Array<string>
     client_id?: string | null
@@ -224,6 +250,7 @@ declare namespace Api {
   type ClientUsage = {
     last_error?: null | ClientError
     per_minute: ClientCounts
+    refusals?: Array<ClientRefusal>
     total: ClientCounts
   }
   type ConfigEntry = {
@@ -1222,6 +1249,7 @@ declare namespace Api {
   }
   type Sizes = {
     brokers: Array<BrokerSize>
+    disks?: Array<BrokerDisk>
     filtered?: boolean
     topics: Array<TopicSize>
     unreachable_brokers: Array<number>

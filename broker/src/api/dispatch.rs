@@ -140,7 +140,7 @@ impl Dispatch {
             request,
             size,
             ..
-        } = match self.decode(frame) {
+        } = match self.decode(frame, |_, _, _| {}) {
             Ok(understood) => understood,
             Err(outcome) => return outcome,
         };
@@ -152,8 +152,13 @@ impl Dispatch {
     }
 
     /// Decodes a request and looks up its API in the table of handlers. Returns `Err`, with what to
-    /// do on the connection, if the request must not be passed to a handler.
-    fn decode(&self, mut frame: Bytes) -> Result<DecodedRequest, Outcome> {
+    /// do on the connection, if the request must not be passed to a handler. If its header can be
+    /// read, `on_refusal` is then called with the header, an error and the reason.
+    fn decode(
+        &self,
+        mut frame: Bytes,
+        on_refusal: impl FnOnce(&RequestHeader, ErrorCode, &str),
+    ) -> Result<DecodedRequest, Outcome> {
         let size = frame.len();
         if let Some(correlation_id) = unsupported_api_versions(&frame) {
             return Err(Outcome::Reply(
@@ -163,16 +168,27 @@ impl Dispatch {
         let header = frame::decode_request_header(&mut frame)
             .map_err(|error| Outcome::Close(format!("a request header cannot be read: {error}")))?;
         let (api, version) = (header.api_key, header.api_version);
-        let row = handlers::row(api)
-            .ok_or_else(|| Outcome::Close(format!("{api} is not served by this broker")))?;
+        let refuse = |error, reason: String| {
+            on_refusal(&header, error, &reason);
+            Err(Outcome::Close(reason))
+        };
+        let Some(row) = handlers::row(api) else {
+            let reason = format!("{api} is not served by this broker");
+            return refuse(ErrorCode::UnsupportedVersion, reason);
+        };
         if !api.supports(version) {
-            return Err(Outcome::Close(format!(
-                "{api} version {version} is not served"
-            )));
+            let (oldest, newest) = api.versions().into_inner();
+            let reason =
+                format!("{api} version {version} is not served, only {oldest} to {newest}");
+            return refuse(ErrorCode::UnsupportedVersion, reason);
         }
-        let request = Request::decode(api, version, frame).map_err(|error| {
-            Outcome::Close(format!("{api} version {version} cannot be read: {error}"))
-        })?;
+        let request = match Request::decode(api, version, frame) {
+            Ok(request) => request,
+            Err(error) => {
+                let reason = format!("{api} version {version} cannot be read: {error}");
+                return refuse(ErrorCode::InvalidRequest, reason);
+            }
+        };
         Ok(DecodedRequest {
             header,
             row,
@@ -190,6 +206,10 @@ fn unsupported_api_versions(frame: &[u8]) -> Option<i32> {
     let is_api_versions = i16::from_be_bytes([k0, k1]) == ApiKey::ApiVersions.key();
     let is_known = ApiKey::ApiVersions.supports(i16::from_be_bytes([v0, v1]));
     (is_api_versions && !is_known).then_some(i32::from_be_bytes([c0, c1, c2, c3]))
+}
+
+fn api_of(frame: &[u8]) -> Option<ApiKey> {
+    ApiKey::try_from(i16::from_be_bytes(*frame.first_chunk()?)).ok()
 }
 
 struct DecodedRequest {
@@ -287,12 +307,26 @@ impl Service for Dispatch {
             Login::Rejected(reason) => return Outcome::Close(reason.to_string()),
             Login::Sasl(login) => match login.route(&self.services, &frame) {
                 Route::Handler => {}
-                Route::Close(reason) => return Outcome::Close(reason.to_owned()),
+                Route::Close(reason) => {
+                    // A client whose session has expired only needs to connect again.
+                    if let Some(api) = api_of(&frame).filter(|_| login.limits().awaiting_login) {
+                        session.listed.usage.refused(api, CLOSED, Some(reason));
+                    }
+                    return Outcome::Close(reason.to_owned());
+                }
                 Route::Login => {
                     let outcome = Box::pin(self.log_in(login, frame, began)).await;
                     session.has_begun_login = login.limits().awaiting_login;
                     if !session.has_begun_login {
                         self.services.metrics.logins.admitted(&session.listener);
+                    }
+                    if matches!(outcome, Outcome::ReplyAndClose { .. }) {
+                        let error = ErrorCode::SaslAuthenticationFailed.name();
+                        session
+                            .listed
+                            .usage
+                            .refused(ApiKey::SaslAuthenticate, error, None);
+                        session.has_begun_login = false;
                     }
                     session.principal = login.principal().clone();
                     session.is_node = false;
@@ -304,12 +338,22 @@ impl Service for Dispatch {
                 }
             },
         }
+        let on_refusal = |header: &RequestHeader, error: ErrorCode, reason: &str| {
+            if let Some(usage) = self.context(session, header.client_id.clone()).usage {
+                let counts = ClientCounts {
+                    requests: 1,
+                    ..ClientCounts::default()
+                };
+                usage.add(began, counts);
+                usage.refused(header.api_key, error.name(), Some(reason));
+            }
+        };
         let DecodedRequest {
             header,
             row,
             request,
             size,
-        } = match self.decode(frame) {
+        } = match self.decode(frame, on_refusal) {
             Ok(decoded) => decoded,
             Err(outcome) => return outcome,
         };

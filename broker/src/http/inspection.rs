@@ -25,6 +25,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use kuorum_admin_api::ClientQuery;
 use kuorum_metadata::rpc::activity::{ActivityCursor, BROKER_INTERVAL_MS, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
     PATH_CLIENTS, PATH_RECORD, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, ReadRecord,
@@ -204,14 +205,13 @@ async fn settings(State(services): WeakServices) -> Response {
     Json(given.collect::<BTreeMap<_, _>>()).into_response()
 }
 
-async fn clients(State(services): WeakServices) -> Response {
+async fn clients(State(services): WeakServices, Query(query): Query<ClientQuery>) -> Response {
     match services.upgrade() {
-        Some(services) => Json(
-            services
-                .metrics
-                .open_connections
-                .report(services.clock.wall(), &services.metadata.image()),
-        )
+        Some(services) => Json(services.metrics.open_connections.report(
+            &query,
+            services.clock.wall(),
+            &services.metadata.image(),
+        ))
         .into_response(),
         None => shutting_down(),
     }

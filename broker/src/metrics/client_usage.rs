@@ -1,15 +1,18 @@
-//! Counts one connection's requests, bytes, throttling and errors.
+//! Counts one connection's requests, bytes, throttling, errors and refusals.
 //!
 //! A request costs two updates under a lock that only its connection and a report take.
+
+mod refusals;
 
 use std::any::Any;
 use std::time::Duration;
 
-use kuorum_admin_api::{ClientCounts, ClientError, ClientUsage};
+use kuorum_admin_api::{ClientCounts, ClientError, ClientRefusal, ClientUsage};
 use kuorum_metadata::MetadataImage;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::message::Field;
+use kuorum_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnResponse;
 use kuorum_protocol::messages::fetch::FetchResponse;
 use kuorum_protocol::messages::list_offsets::ListOffsetsResponse;
 use kuorum_protocol::messages::metadata::MetadataResponse;
@@ -21,10 +24,13 @@ use kuorum_transport::Instant;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use refusals::{Refusals, Severity};
+
 /// Rates cover the current window and the one before.
 const WINDOW: Duration = Duration::from_secs(15);
-/// Kafka's limit for a topic's name. Clients can ask for longer ones.
-const MAX_TOPIC_BYTES: usize = 249;
+/// Topic names and messages are cut to this length, which is Kafka's limit for a topic's name.
+/// Clients can ask for longer ones.
+const MAX_TEXT_BYTES: usize = 249;
 
 /// The counters of an open connection.
 #[derive(Debug)]
@@ -42,6 +48,7 @@ pub(super) struct Usage {
     current: ClientCounts,
     previous: ClientCounts,
     last_error: Option<Failure>,
+    refusals: Refusals,
 }
 
 #[derive(Clone, Debug)]
@@ -51,6 +58,16 @@ struct Failure {
     error: &'static str,
     /// The name, or else the id.
     topic: Option<(String, Uuid)>,
+    message: Option<String>,
+}
+
+/// The gravest error of one topic in a response.
+struct TopicError<'a> {
+    /// Each version of a response has the name, the id or both.
+    name: &'a str,
+    id: Uuid,
+    code: ErrorCode,
+    message: Option<&'a str>,
 }
 
 impl UsageCounter {
@@ -73,48 +90,75 @@ impl UsageCounter {
         self.usage.lock().add(window_at(now - self.origin), counts);
     }
 
-    /// Records the first error in a response, unless it is a normal step of a rebalance.
+    /// Records a response whose first error is `code`, unless that is a normal step of a rebalance.
     pub fn response_failed(&self, api: ApiKey, code: i16, response: &dyn Any) {
         let code = ErrorCode::from(code);
-        if !matches!(
+        if matches!(
             code,
             ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress
         ) {
-            let topic = failed_topic(response);
-            let topic = topic.map(|(name, id)| {
-                (
-                    name[..name.floor_char_boundary(MAX_TOPIC_BYTES)].to_owned(),
-                    id,
-                )
-            });
-            self.record(api, code.name(), topic);
+            return;
+        }
+        let (at, topics) = (Instant::now(), topic_errors(api, response));
+        let failure = |code: ErrorCode, topic: Option<&TopicError<'_>>| Failure {
+            at,
+            api,
+            error: code.name(),
+            topic: topic.map(|topic| (shortened(topic.name), topic.id)),
+            message: topic.and_then(|topic| topic.message).map(shortened),
+        };
+        let Some(first) = topics.first() else {
+            return self.record(failure(code, None), Severity::of(api, code));
+        };
+        self.record(
+            failure(first.code, Some(first)),
+            Severity::of(api, first.code),
+        );
+        let others = topics[1..]
+            .iter()
+            .map(|topic| (topic, Severity::of(api, topic.code)));
+        let refused = others.filter(|(_, severity)| *severity != Severity::Ordinary);
+        for (topic, severity) in refused.take(ClientUsage::MAX_REFUSALS - 1) {
+            let failure = failure(topic.code, Some(topic));
+            self.usage.lock().refusals.record(failure, severity);
         }
     }
 
-    /// Records an error that concerns no topic.
+    /// Records an error that concerns no topic, and that is no refusal.
     pub fn failed(&self, api: ApiKey, error: &'static str) {
-        self.record(api, error, None);
+        self.record(Failure::now(api, error, None), Severity::Ordinary);
     }
 
-    fn record(&self, api: ApiKey, error: &'static str, topic: Option<(String, Uuid)>) {
-        let at = Instant::now();
-        self.add(
-            at,
-            ClientCounts {
-                failed_requests: 1,
-                ..ClientCounts::default()
-            },
-        );
-        self.usage.lock().last_error = Some(Failure {
-            at,
-            api,
-            error,
-            topic,
-        });
+    /// Records a request that was refused before it reached its handler.
+    pub fn refused(&self, api: ApiKey, error: &'static str, message: Option<&str>) {
+        self.record(Failure::now(api, error, message), Severity::Refusal);
+    }
+
+    fn record(&self, failure: Failure, severity: Severity) {
+        let counts = ClientCounts {
+            failed_requests: 1,
+            ..ClientCounts::default()
+        };
+        let mut usage = self.usage.lock();
+        usage.add(window_at(failure.at - self.origin), counts);
+        usage.last_error = Some(failure.clone());
+        usage.refusals.record(failure, severity);
     }
 
     pub(super) fn usage(&self) -> Usage {
         self.usage.lock().clone()
+    }
+}
+
+impl Failure {
+    fn now(api: ApiKey, error: &'static str, message: Option<&str>) -> Self {
+        Self {
+            at: Instant::now(),
+            api,
+            error,
+            topic: None,
+            message: message.map(shortened),
+        }
     }
 }
 
@@ -141,6 +185,10 @@ impl Usage {
         self.total.requests == 0
     }
 
+    pub fn is_refused(&self, now: Instant) -> bool {
+        self.refusals.recent(now).next().is_some()
+    }
+
     pub fn merge(&mut self, mut other: Self) {
         self.advance(other.window);
         other.advance(self.window);
@@ -149,6 +197,7 @@ impl Usage {
         self.previous = self.previous.zip(other.previous, u64::saturating_add);
         let errors = self.last_error.take().into_iter().chain(other.last_error);
         self.last_error = errors.max_by_key(|failure| failure.at);
+        self.refusals.merge(other.refusals);
     }
 
     /// Converts the counts, `uptime` after the start of window 0.
@@ -169,11 +218,25 @@ impl Usage {
                 .map(|topic| topic.name.clone()),
             false => Some(name),
         };
+        let wall_ms = |at: Instant| now.0 - at.elapsed().as_millis() as i64;
+        let refusals = self
+            .refusals
+            .recent(Instant::now())
+            .map(|refusal| ClientRefusal {
+                since_ms: wall_ms(refusal.since),
+                at_ms: wall_ms(refusal.last.at),
+                count: refusal.count,
+                request: refusal.last.api.name().to_owned(),
+                error: refusal.last.error.to_owned(),
+                topic: refusal.last.topic.clone().and_then(name),
+                message: refusal.last.message.clone(),
+            });
         ClientUsage {
+            refusals: refusals.collect(),
             total: self.total,
             per_minute: self.current.zip(self.previous, per_minute),
             last_error: self.last_error.map(|failure| ClientError {
-                at_ms: now.0 - failure.at.elapsed().as_millis() as i64,
+                at_ms: wall_ms(failure.at),
                 request: failure.api.name().to_owned(),
                 error: failure.error.to_owned(),
                 topic: failure.topic.and_then(name),
@@ -186,35 +249,141 @@ fn window_at(uptime: Duration) -> u64 {
     uptime.as_secs() / WINDOW.as_secs()
 }
 
-/// Returns the name and id of the first topic with an error. Each version has one or both.
-fn failed_topic(response: &dyn Any) -> Option<(&str, Uuid)> {
-    fn first<T: Field>(topics: &[T]) -> Option<&T> {
-        topics.iter().find(|topic| {
-            let mut has_failed = false;
-            topic.errors(&mut |_| has_failed = true);
-            has_failed
-        })
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+/// Returns the topics of a response that have an error.
+fn topic_errors(api: ApiKey, response: &dyn Any) -> Vec<TopicError<'_>> {
+    fn of<'a, T: Field>(
+        api: ApiKey,
+        topics: &'a [T],
+        identify: impl Fn(&'a T) -> (&'a str, Uuid),
+        explain: impl Fn(&'a T, i16) -> Option<&'a str>,
+    ) -> Vec<TopicError<'a>> {
+        let failed = topics.iter().filter_map(|topic| {
+            let mut gravest = None;
+            topic.errors(&mut |code| {
+                let severity = Severity::of(api, code.into());
+                if gravest.is_none_or(|(known, _)| severity > known) {
+                    gravest = Some((severity, code));
+                }
+            });
+            let ((_, code), (name, id)) = (gravest?, identify(topic));
+            Some(TopicError {
+                name,
+                id,
+                code: code.into(),
+                message: explain(topic, code),
+            })
+        });
+        failed.collect()
     }
     if let Some(ProduceResponse { responses, .. }) = response.downcast_ref() {
-        first(responses).map(|topic| (&*topic.name, topic.topic_id))
+        of(
+            api,
+            responses,
+            |topic| (&topic.name, topic.topic_id),
+            |topic, code| {
+                let mut partitions = topic.partition_responses.iter();
+                let failed = partitions.find(|partition| partition.error_code == code)?;
+                // Some messages only repeat the error's name.
+                let message = failed.error_message.as_deref();
+                message.filter(|message| *message != ErrorCode::from(code).name())
+            },
+        )
     } else if let Some(FetchResponse { responses, .. }) = response.downcast_ref() {
-        first(responses).map(|topic| (&*topic.topic, topic.topic_id))
+        of(
+            api,
+            responses,
+            |topic| (&topic.topic, topic.topic_id),
+            |_, _| None,
+        )
     } else if let Some(ShareFetchResponse { responses, .. }) = response.downcast_ref() {
-        first(responses).map(|topic| ("", topic.topic_id))
+        of(api, responses, |topic| ("", topic.topic_id), |_, _| None)
     } else if let Some(MetadataResponse { topics, .. }) = response.downcast_ref() {
-        first(topics).map(|topic| (topic.name.as_deref().unwrap_or(""), topic.topic_id))
+        of(
+            api,
+            topics,
+            |topic| (topic.name.as_deref().unwrap_or(""), topic.topic_id),
+            |_, _| None,
+        )
     } else if let Some(ListOffsetsResponse { topics, .. }) = response.downcast_ref() {
-        first(topics).map(|topic| (&*topic.name, Uuid::nil()))
+        of(api, topics, |topic| (&topic.name, Uuid::nil()), |_, _| None)
     } else if let Some(OffsetCommitResponse { topics, .. }) = response.downcast_ref() {
-        first(topics).map(|topic| (&*topic.name, topic.topic_id))
+        of(
+            api,
+            topics,
+            |topic| (&topic.name, topic.topic_id),
+            |_, _| None,
+        )
+    } else if let Some(AddPartitionsToTxnResponse {
+        results_by_topic_v3_and_below: topics,
+        ..
+    }) = response.downcast_ref()
+    {
+        of(api, topics, |topic| (&topic.name, Uuid::nil()), |_, _| None)
     } else {
-        None
+        Vec::new()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use kuorum_protocol::messages::produce::{PartitionProduceResponse, TopicProduceResponse};
+
     use super::*;
+
+    #[test]
+    fn every_refused_topic_is_recorded_and_outlives_later_errors() {
+        use ErrorCode::{InvalidRecord, MessageTooLarge, NotLeaderOrFollower};
+        let topic = |name: &str, codes: &[ErrorCode]| TopicProduceResponse {
+            name: name.to_owned(),
+            partition_responses: Vec::from_iter(codes.iter().map(|code| {
+                PartitionProduceResponse {
+                    error_code: code.code(),
+                    error_message: Some(format!("{code:?}")),
+                    ..PartitionProduceResponse::default()
+                }
+            })),
+            ..TopicProduceResponse::default()
+        };
+        let counter = UsageCounter::new(Instant::now());
+        for responses in [
+            vec![
+                topic("moved", &[NotLeaderOrFollower]),
+                topic("fine", &[ErrorCode::None]),
+                topic("tiny", &[NotLeaderOrFollower, MessageTooLarge]),
+                topic("compacted", &[InvalidRecord]),
+            ],
+            vec![topic("moved", &[NotLeaderOrFollower])],
+        ] {
+            let response = ProduceResponse {
+                responses,
+                ..ProduceResponse::default()
+            };
+            counter.response_failed(ApiKey::Produce, NotLeaderOrFollower.code(), &response);
+        }
+        let usage = counter
+            .usage()
+            .report(Duration::ZERO, Timestamp(0), &MetadataImage::default());
+        let refusals = usage.refusals.iter().map(|refusal| {
+            (
+                refusal.topic.as_deref().unwrap(),
+                &*refusal.error,
+                refusal.message.as_deref().unwrap(),
+            )
+        });
+        assert_eq!(
+            Vec::from_iter(refusals),
+            [
+                ("tiny", "MESSAGE_TOO_LARGE", "MessageTooLarge"),
+                ("compacted", "INVALID_RECORD", "InvalidRecord")
+            ]
+        );
+        assert_eq!(usage.total.failed_requests, 2);
+        assert_eq!(usage.last_error.unwrap().error, "NOT_LEADER_OR_FOLLOWER");
+    }
 
     #[test]
     fn rates_cover_the_last_two_windows_of_all_connections() {

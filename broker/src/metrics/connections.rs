@@ -1,16 +1,17 @@
 //! The open and the recently closed connections, for the admin API's list of clients.
 //!
 //! Invariant: closed connections are kept as one entry per client, for a bounded number of clients.
+//! A refused client makes room only for another refused one, and reports count whoever made room.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hashlink::LinkedHashMap;
-use kuorum_admin_api::ClientUsage;
+use kuorum_admin_api::{ClientQuery, ClientUsage};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::inspection::{ClientReport, ClientsReport};
 use kuorum_protocol::Timestamp;
@@ -20,10 +21,12 @@ use parking_lot::Mutex;
 
 use super::client_usage::{Usage, UsageCounter};
 
-/// How many clients a report lists, and how many are remembered after their connections closed.
+/// How many clients a report lists, and how many of each kind are remembered after they left.
 const MAX_CLIENTS: usize = 1_000;
 /// How long a client is remembered after a connection closed.
 const CLOSED_KEPT: Duration = Duration::from_secs(15 * 60);
+/// Dropped clients that expire within this time of each other share a counter.
+const DROPPED_STEP: Duration = Duration::from_secs(60);
 /// Names that a client chooses, such as its client id, are truncated to this many characters in
 /// reports.
 const MAX_CHARACTERS: usize = 256;
@@ -57,12 +60,26 @@ struct Closed {
     usage: Usage,
 }
 
+/// The clients of one kind whose connections have closed.
+#[derive(Debug, Default)]
+struct Departures {
+    /// In the order in which their last connections closed.
+    clients: LinkedHashMap<Client, Closed>,
+    /// How many clients were dropped to make room, by the time at which they would have expired.
+    dropped: VecDeque<(Instant, usize)>,
+}
+
+#[derive(Debug, Default)]
+struct ClosedClients {
+    refused: Departures,
+    others: Departures,
+}
+
 /// The connections of all listeners.
 #[derive(Debug)]
 pub struct Connections {
     open: Mutex<BTreeMap<u64, (Connection, Arc<UsageCounter>)>>,
-    /// In the order in which their last connections closed.
-    closed: Mutex<LinkedHashMap<Client, Closed>>,
+    closed: Mutex<ClosedClients>,
     next: AtomicU64,
     started: Instant,
 }
@@ -84,6 +101,29 @@ impl Connection {
             listener: Arc::clone(&self.listener),
             software: self.software.clone(),
         }
+    }
+}
+
+impl Departures {
+    fn insert(&mut self, client: Client, closed: Closed) {
+        let now = closed.at;
+        self.clients.insert(client, closed);
+        if self.clients.len() > MAX_CLIENTS
+            && let Some((_, oldest)) = self.clients.pop_front()
+        {
+            let expires = oldest.at + CLOSED_KEPT;
+            match self.dropped.back_mut() {
+                Some((first, count)) if expires < *first + DROPPED_STEP => *count += 1,
+                _ => self.dropped.push_back((expires, 1)),
+            }
+            self.dropped.retain(|(expires, _)| *expires > now);
+        }
+    }
+
+    /// Returns how many clients would still be listed if there had been room.
+    fn dropped(&self, now: Instant) -> usize {
+        let recent = self.dropped.iter().filter(|(expires, _)| *expires > now);
+        recent.map(|(_, count)| count).sum()
     }
 }
 
@@ -113,8 +153,14 @@ impl Connections {
         }
     }
 
-    /// Groups the connections by client. Those that an operator looks for are listed first.
-    pub fn report(&self, now: Timestamp, image: &MetadataImage) -> ClientsReport<ClientUsage> {
+    /// Groups the connections by client, and returns the clients that `query` selects. Those that
+    /// an operator looks for are listed first.
+    pub fn report(
+        &self,
+        query: &ClientQuery,
+        now: Timestamp,
+        image: &MetadataImage,
+    ) -> ClientsReport<ClientUsage> {
         let open = Vec::from_iter(
             self.open
                 .lock()
@@ -131,12 +177,14 @@ impl Connections {
             *connections += 1;
             usage.merge(counter.usage());
         }
-        for (client, closed) in self
-            .closed
-            .lock()
-            .iter()
-            .filter(|it| it.1.at.elapsed() < CLOSED_KEPT)
-        {
+        let departures = self.closed.lock();
+        let ClosedClients { refused, others } = &*departures;
+        let mut omitted = refused.dropped(Instant::now());
+        if !query.refused {
+            omitted += others.dropped(Instant::now());
+        }
+        let remembered = refused.clients.iter().chain(&others.clients);
+        for (client, closed) in remembered.filter(|it| it.1.at.elapsed() < CLOSED_KEPT) {
             let first = (closed.since, 0, Usage::default());
             grouped
                 .entry(client.clone())
@@ -144,6 +192,7 @@ impl Connections {
                 .2
                 .merge(closed.usage.clone());
         }
+        drop(departures);
         let uptime = self.started.elapsed();
         let mut reports = Vec::from_iter(grouped.into_iter().map(
             |(client, (since, connections, usage))| ClientReport {
@@ -157,6 +206,10 @@ impl Connections {
                 usage: Some(usage.report(uptime, now, image)),
             },
         ));
+        reports.retain(|report| {
+            let (client_id, usage) = (report.client_id.as_deref(), report.usage.as_ref());
+            query.selects(&report.principal, client_id, usage)
+        });
         reports.sort_by_key(|report| {
             let rates = report
                 .usage
@@ -164,12 +217,13 @@ impl Connections {
                 .map(|usage| usage.per_minute)
                 .unwrap_or_default();
             Reverse((
+                report.usage.as_ref().is_some_and(ClientUsage::is_refused),
                 rates.failed_requests + rates.throttled_ms > 0,
                 rates.bytes(),
                 report.connections,
             ))
         });
-        let omitted = reports.len().saturating_sub(MAX_CLIENTS);
+        omitted += reports.len().saturating_sub(MAX_CLIENTS);
         reports.truncate(MAX_CLIENTS);
         let (clients, closed) = reports
             .into_iter()
@@ -182,26 +236,23 @@ impl Connections {
     }
 
     fn remember(&self, connection: &Connection, mut usage: Usage) {
-        let (client, mut since, mut closed) =
-            (connection.client(), connection.since, self.closed.lock());
-        if let Some(earlier) = closed
+        let (client, mut since) = (connection.client(), connection.since);
+        let ClosedClients { refused, others } = &mut *self.closed.lock();
+        let at = Instant::now();
+        let earlier = refused
+            .clients
             .remove(&client)
-            .filter(|it| it.at.elapsed() < CLOSED_KEPT)
-        {
+            .or_else(|| others.clients.remove(&client));
+        if let Some(earlier) = earlier.filter(|earlier| at - earlier.at < CLOSED_KEPT) {
             usage.merge(earlier.usage);
             since = since.min(earlier.since);
         }
-        closed.insert(
-            client,
-            Closed {
-                at: Instant::now(),
-                since,
-                usage,
-            },
-        );
-        if closed.len() > MAX_CLIENTS {
-            closed.pop_front();
-        }
+        let departures = if usage.is_refused(at) {
+            refused
+        } else {
+            others
+        };
+        departures.insert(client, Closed { at, since, usage });
     }
 }
 
@@ -240,24 +291,78 @@ fn shortened(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use kuorum_admin_api::ClientCounts;
+    use kuorum_protocol::api_key::ApiKey;
 
     use super::*;
 
+    fn connect(connections: &Arc<Connections>, client_id: &str, since: i64) -> Listed {
+        connections.add(Connection {
+            listener: "CLIENT".into(),
+            address: IpAddr::from([127, 0, 0, 1]),
+            principal: Principal::anonymous(),
+            client_id: Some(client_id.into()),
+            software: None,
+            is_node: false,
+            since: Timestamp(since),
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_lived_clients_do_not_push_out_a_refused_one_and_filters_apply_before_the_limit()
+    {
+        let connections = Arc::new(Connections::default());
+        let request = |client_id: &str, bytes_in| {
+            let (listed, counts) = (
+                connect(&connections, client_id, 0),
+                ClientCounts {
+                    requests: 1,
+                    bytes_in,
+                    ..ClientCounts::default()
+                },
+            );
+            listed.usage.add(Instant::now(), counts);
+            listed
+        };
+        let report = |client_id: Option<&str>, error: Option<&str>, refused| {
+            let query = ClientQuery {
+                user: Some("ANONYMOUS".to_owned()),
+                client_id: client_id.map(str::to_owned),
+                error: error.map(str::to_owned),
+                refused,
+            };
+            let report = connections.report(&query, Timestamp(9), &MetadataImage::default());
+            let clients = report.clients.into_iter().chain(report.closed);
+            (
+                Vec::from_iter(clients.filter_map(|client| client.client_id)),
+                report.omitted,
+            )
+        };
+        request("old", 1)
+            .usage
+            .refused(ApiKey::Fetch, "UNSUPPORTED_VERSION", None);
+        // Its errors are no longer in the rates.
+        tokio::time::advance(Duration::from_secs(60)).await;
+        let _quiet = request("quiet", 1);
+        for number in 0..1_100 {
+            drop(request(&number.to_string(), 100));
+        }
+
+        let (ids, omitted) = report(None, None, false);
+        assert_eq!((&*ids[0], ids.len(), omitted), ("old", 1_000, 102));
+        assert!(!ids.contains(&"quiet".to_owned()));
+        assert_eq!(report(Some("quiet"), None, false).0, ["quiet"]);
+        assert_eq!(report(None, Some("version"), false).0, ["old"]);
+        assert_eq!(report(None, None, true), (vec!["old".to_owned()], 0));
+
+        tokio::time::advance(CLOSED_KEPT).await;
+        assert_eq!(report(None, None, false), (vec!["quiet".to_owned()], 0));
+    }
+
     #[test]
     fn connections_are_grouped_by_client_and_a_bounded_number_is_kept_after_closing() {
-        let connections = Arc::new(Connections::default());
-        let report = || connections.report(Timestamp(9), &MetadataImage::default());
-        let open = |client_id: &str, since| {
-            connections.add(Connection {
-                listener: "CLIENT".into(),
-                address: IpAddr::from([127, 0, 0, 1]),
-                principal: Principal::anonymous(),
-                client_id: Some(client_id.into()),
-                software: None,
-                is_node: false,
-                since: Timestamp(since),
-            })
-        };
+        let (connections, all) = (Arc::new(Connections::default()), ClientQuery::default());
+        let report = || connections.report(&all, Timestamp(9), &MetadataImage::default());
+        let open = |client_id: &str, since| connect(&connections, client_id, since);
         let listed = [
             open(&"a".repeat(999), 1),
             open("b", 2),
@@ -294,7 +399,10 @@ mod tests {
             closed,
             omitted,
         } = report();
-        assert_eq!((clients.len(), closed.len(), omitted), (0, MAX_CLIENTS, 0));
+        assert_eq!(
+            (clients.len(), closed.len(), omitted),
+            (0, MAX_CLIENTS, MAX_CLIENTS + 1)
+        );
         let busiest = closed[0].usage.as_ref().unwrap().total;
         assert_eq!(
             (closed[0].client_id.as_deref(), busiest.connections),

@@ -19,6 +19,9 @@ pub struct ArchiveStatus {
     /// The id of the newest restore point.
     pub newest_point: Option<String>,
     pub newest_point_age_ms: Option<u64>,
+    /// Null until the active controller has written a restore point and listed the objects.
+    #[serde(default)]
+    pub size: Option<ArchiveSize>,
     /// The size of the current topics' records in chunks. Newer records are in restore points only.
     pub chunk_bytes: u64,
     /// The partitions that may have records only in the archive.
@@ -30,8 +33,30 @@ pub struct ArchiveStatus {
     pub refilling_partitions: u64,
     /// The latest verification, without the texts of its problems.
     pub verification: Option<ArchiveJob>,
+    /// The last verification of a whole restore point of this cluster at this URL, by any controller.
+    #[serde(default)]
+    pub last_verified: Option<ArchiveVerified>,
     /// The part of the cluster's health that concerns the archive.
     pub health: Health,
+}
+
+/// All objects under the cluster's prefix: chunks, restore points and their newest records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveSize {
+    pub bytes: u64,
+    pub objects: u64,
+    /// When the objects were listed, in epoch milliseconds.
+    pub at_ms: i64,
+}
+
+/// The result of a finished verification.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveVerified {
+    /// The id of the restore point.
+    pub point: String,
+    /// When the verification finished, in epoch milliseconds.
+    pub at_ms: i64,
+    pub problem_count: u64,
 }
 
 /// An earlier cluster's objects.

@@ -1,19 +1,41 @@
 //! The clients that are connected to brokers.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
+
+/// Filters for clients. Each broker applies them before it limits its report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ClientQuery {
+    /// Only the clients of this user or principal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Only the clients with this client id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// Only the connections with a refusal or last error whose name contains this, in any case.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Only the connections that were refused in the last 15 minutes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
+}
 
 /// The clients that are connected to each broker. Connections between the cluster's own brokers and
 /// controllers are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectedClients {
     pub items: Vec<ConnectedClient>,
-    /// The sums by principal and client id over all brokers, the busiest first. They include the
-    /// connections that closed in the last 15 minutes.
+    /// The sums by principal and client id over all brokers: first the refused, then the throttled,
+    /// then the busiest. They include the connections that closed in the last 15 minutes.
     #[serde(default)]
     pub totals: Vec<ClientTotal>,
     /// The number of clients left out. Each broker reports 1,000, beginning with those that are
-    /// refused, throttled or busy.
+    /// refused, throttled or busy. Clients that have left, and that a broker had no room to
+    /// remember, count too.
     pub omitted: usize,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
@@ -62,7 +84,11 @@ pub struct ClientUsage {
     pub total: ClientCounts,
     /// The rate per minute over the last 15 to 30 seconds.
     pub per_minute: ClientCounts,
+    /// The last error of any kind, including those that a failover causes.
     pub last_error: Option<ClientError>,
+    /// The refusals of the last 15 minutes, the latest first; at most eight.
+    #[serde(default)]
+    pub refusals: Vec<ClientRefusal>,
 }
 
 /// The counts of a client's requests.
@@ -91,6 +117,44 @@ pub struct ClientError {
     pub topic: Option<String>,
 }
 
+/// The requests of one API and topic that got an error which the client's retries do not cure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClientRefusal {
+    /// When the first request was refused, in epoch milliseconds.
+    pub since_ms: i64,
+    /// When the last request was refused, in epoch milliseconds.
+    pub at_ms: i64,
+    /// The number of requests.
+    pub count: u64,
+    /// The requests' API, such as `Produce`.
+    pub request: String,
+    /// Kafka's name for the error, or `CONNECTION_CLOSED`.
+    pub error: String,
+    /// `null` if the error concerns no topic, or the caller may not describe it.
+    pub topic: Option<String>,
+    /// The broker's reason for the last one; `null` if it gave none, or the caller may not describe
+    /// the topic.
+    pub message: Option<String>,
+}
+
+impl ClientQuery {
+    /// Whether a client passes all filters.
+    pub fn selects(
+        &self,
+        principal: &str,
+        client_id: Option<&str>,
+        usage: Option<&ClientUsage>,
+    ) -> bool {
+        let is_user =
+            |user: &str| user == principal || principal.strip_prefix("User:") == Some(user);
+        let has_error = |part: &str| usage.is_some_and(|usage| usage.has_error(part));
+        self.user.as_deref().is_none_or(is_user)
+            && (self.client_id.is_none() || self.client_id.as_deref() == client_id)
+            && self.error.as_deref().is_none_or(has_error)
+            && (!self.refused || usage.is_some_and(ClientUsage::is_refused))
+    }
+}
+
 impl ClientCounts {
     /// Combines each count with that of `other`.
     #[must_use]
@@ -113,11 +177,48 @@ impl ClientCounts {
 }
 
 impl ClientUsage {
-    /// Adds the counts of `other`, and keeps the later error.
+    /// The most refusals that are kept of one client.
+    pub const MAX_REFUSALS: usize = 8;
+
+    /// Adds the counts and refusals of `other`, and keeps the later error.
     pub fn add(&mut self, other: Self) {
         self.total = self.total.zip(other.total, u64::saturating_add);
         self.per_minute = self.per_minute.zip(other.per_minute, u64::saturating_add);
         let errors = self.last_error.take().into_iter().chain(other.last_error);
         self.last_error = errors.max_by_key(|error| error.at_ms);
+        let mut all = std::mem::take(&mut self.refusals);
+        all.extend(other.refusals);
+        all.sort_by_key(|refusal| Reverse(refusal.at_ms));
+        for refusal in all {
+            let later = self.refusals.iter_mut().find(|later| {
+                (&later.request, &later.error, &later.topic)
+                    == (&refusal.request, &refusal.error, &refusal.topic)
+            });
+            match later {
+                Some(later) => {
+                    later.since_ms = later.since_ms.min(refusal.since_ms);
+                    later.count = later.count.saturating_add(refusal.count);
+                }
+                None => self.refusals.push(refusal),
+            }
+        }
+        self.refusals.truncate(Self::MAX_REFUSALS);
+    }
+
+    /// Whether a request was refused in the last 15 minutes.
+    pub fn is_refused(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
+    /// Whether a quota has paused the client in the last 15 to 30 seconds.
+    pub fn is_throttled(&self) -> bool {
+        self.per_minute.throttled_ms > 0
+    }
+
+    fn has_error(&self, part: &str) -> bool {
+        let part = part.to_ascii_uppercase();
+        let refusals = self.refusals.iter().map(|refusal| &refusal.error);
+        let mut names = refusals.chain(self.last_error.as_ref().map(|last| &last.error));
+        names.any(|name| name.contains(&part))
     }
 }

@@ -53,7 +53,8 @@ pub use acl::{
 };
 pub use annotation::Annotation;
 pub use archive::{
-    ArchiveJob, ArchiveSource, ArchiveSourceState, ArchiveStatus, RestorePoint, VerifyArchive,
+    ArchiveJob, ArchiveSize, ArchiveSource, ArchiveSourceState, ArchiveStatus, ArchiveVerified,
+    RestorePoint, VerifyArchive,
 };
 pub use audit::{AuditEntry, AuditReport};
 pub use balancer::{
@@ -62,7 +63,8 @@ pub use balancer::{
 };
 pub use broker::{Broker, BrokerState, ListenerAddress};
 pub use client::{
-    ClientCounts, ClientError, ClientTotal, ClientUsage, ConnectedClient, ConnectedClients,
+    ClientCounts, ClientError, ClientQuery, ClientRefusal, ClientTotal, ClientUsage,
+    ConnectedClient, ConnectedClients,
 };
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, RetentionPreview};
@@ -126,7 +128,7 @@ pub use share::{
     BlockedRecord, FullWindow, KeysUnblocked, ShareProgress, ShareSummary, UnblockKeys,
     UnblockedPartition,
 };
-pub use size::{BrokerSize, Sizes, SizesQuery, TopicSize};
+pub use size::{BrokerDisk, BrokerSize, Sizes, SizesQuery, TopicSize};
 pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};
 pub use transaction::{

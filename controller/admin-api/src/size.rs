@@ -21,11 +21,24 @@ pub struct Sizes {
     /// The total size of all replicas on each broker. Empty unless the caller has DESCRIBE on the
     /// cluster.
     pub brokers: Vec<BrokerSize>,
+    /// The disk space of each broker that reports it. Empty unless the caller has DESCRIBE on the
+    /// cluster.
+    #[serde(default)]
+    pub disks: Vec<BrokerDisk>,
     /// Brokers that are fenced or did not respond. Their replicas are not counted.
     pub unreachable_brokers: Vec<i32>,
     /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
+}
+
+/// The space on the file systems that hold a broker's online log directories, added up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BrokerDisk {
+    pub id: i32,
+    /// Includes other programs' files.
+    pub used_bytes: u64,
+    pub available_bytes: u64,
 }
 
 /// The size of a topic.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use kuorum_admin_api::{
-    ArchiveJob, ArchiveSourceState, ArchiveStatus, RestorePoint, VerifyArchive,
+    ArchiveJob, ArchiveSourceState, ArchiveStatus, ArchiveVerified, RestorePoint, VerifyArchive,
 };
 use reqwest::Method;
 
@@ -31,7 +31,7 @@ const MAX_FAILING_POLLS: u32 = 30;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Archive {
-    /// Show the store, the age of the newest restore point, and what fails
+    /// Show the store, its size, the newest restore point, the last verification, and what fails
     Status,
     /// List the restore points, oldest first
     Points(Location),
@@ -182,7 +182,24 @@ fn print_status(status: &ArchiveStatus) -> Result<(), Failure> {
         field("newest point", or_dash(newest))?;
         field("interval", time::span(status.interval_ms))?;
         field("retention", time::span(status.retention_ms))?;
-        field("in chunks", size(status.chunk_bytes))?;
+        let total = status.size.as_ref().map(|total| {
+            let objects = counted(total.objects, "object", "objects");
+            format!(
+                "{} in {objects}, as of {}",
+                size(total.bytes),
+                time::rfc3339(total.at_ms)
+            )
+        });
+        field(
+            "total size",
+            total.unwrap_or_else(|| "not measured yet".to_owned()),
+        )?;
+        let chunks = size(status.chunk_bytes);
+        field(
+            "in chunks",
+            format!("{chunks}; newer records are stored with the restore points"),
+        )?;
+        field("verified", verified(status.last_verified.as_ref()))?;
         let tiered = counted(status.tiered_partitions, "partition", "partitions");
         field("tiered", tiered)?;
     } else {
@@ -205,6 +222,17 @@ fn print_status(status: &ArchiveStatus) -> Result<(), Failure> {
         )?;
     }
     print_health(&status.health)
+}
+
+fn verified(last: Option<&ArchiveVerified>) -> String {
+    let Some(last) = last else {
+        return "not on record: run `kuorum archive verify`".to_owned();
+    };
+    let result = match last.problem_count {
+        0 => "was intact".to_owned(),
+        count => format!("had {}", counted(count, "problem", "problems")),
+    };
+    format!("{}: {} {result}", time::rfc3339(last.at_ms), last.point)
 }
 
 /// Waits for the job without a deadline, because it may read terabytes.

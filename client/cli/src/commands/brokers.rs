@@ -7,10 +7,11 @@ mod decommission;
 pub(super) mod stop_check;
 
 use clap::Subcommand;
-use kuorum_admin_api::{Broker, BrokerState};
+use kuorum_admin_api::{Broker, BrokerDisk, BrokerState, Sizes};
 use reqwest::Method;
 use serde_json::json;
 
+use super::balancer::size;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
@@ -61,14 +62,14 @@ impl Brokers {
                 let brokers = admin.list("/brokers").await?;
                 match global.output {
                     Output::Json => json(&brokers),
-                    Output::Table => show(&brokers),
+                    Output::Table => show(&brokers, Some(&disks(&admin).await)),
                 }
             }
             Self::Describe { id } => {
                 let broker: Broker = admin.get(&format!("/brokers/{id}")).await?;
                 match global.output {
                     Output::Json => json(&broker),
-                    Output::Table => describe(&broker),
+                    Output::Table => describe(&broker, &disks(&admin).await),
                 }
             }
             Self::CheckStop(command) => command.run(global).await,
@@ -124,18 +125,32 @@ async fn set_draining(
     Ok(())
 }
 
-/// Writes brokers as a table.
-pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
+/// Returns the disk space that the brokers report. The other columns are worth showing without it.
+async fn disks(admin: &Admin) -> Vec<BrokerDisk> {
+    // The empty pattern leaves out the topics' sizes.
+    let sizes = admin.get_now::<Sizes>("/sizes?topic=").await;
+    sizes.map(|sizes| sizes.disks).unwrap_or_default()
+}
+
+fn free_space(broker: &Broker, disks: &[BrokerDisk]) -> String {
+    let disk = disks.iter().find(|disk| disk.id == broker.id);
+    or_dash(disk.map(|disk| size(disk.available_bytes)))
+}
+
+/// Writes brokers as a table, with their free space if `disks` is given.
+pub(crate) fn show(brokers: &[Broker], disks: Option<&[BrokerDisk]>) -> Result<(), Failure> {
+    let mut header = vec![
+        "BROKER", "STATE", "CLIENTS", "RACK", "LEADS", "REPLICAS", "IN-SYNC", "VERSION",
+    ];
+    header.extend(disks.map(|_| "DISK-FREE"));
     table(
-        &[
-            "BROKER", "STATE", "CLIENTS", "RACK", "LEADS", "REPLICAS", "IN-SYNC", "VERSION",
-        ],
+        &header,
         brokers.iter().map(|broker| {
             let client = broker
                 .listeners
                 .iter()
                 .find(|listener| listener.name == "CLIENT");
-            vec![
+            let mut row = vec![
                 broker.id.to_string(),
                 state(broker),
                 or_dash(client.map(|listener| format!("{}:{}", listener.host, listener.port))),
@@ -144,7 +159,9 @@ pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
                 broker.replicas.to_string(),
                 broker.in_sync.to_string(),
                 broker.version.clone(),
-            ]
+            ];
+            row.extend(disks.map(|disks| free_space(broker, disks)));
+            row
         }),
     )
 }
@@ -165,7 +182,7 @@ fn state(broker: &Broker) -> String {
     }
 }
 
-fn describe(broker: &Broker) -> Result<(), Failure> {
+fn describe(broker: &Broker, disks: &[BrokerDisk]) -> Result<(), Failure> {
     print_line(&format!("broker {}  {}", broker.id, state(broker)))?;
     print_line(&format!("  epoch        {}", broker.broker_epoch))?;
     print_line(&format!("  incarnation  {}", broker.incarnation_id))?;
@@ -181,6 +198,7 @@ fn describe(broker: &Broker) -> Result<(), Failure> {
     for directory in &broker.directories {
         print_line(&format!("  directory    {directory}"))?;
     }
+    print_line(&format!("  disk free    {}", free_space(broker, disks)))?;
     print_line(&format!(
         "  partitions   leads {}, holds {}, in sync {}",
         broker.leaders, broker.replicas, broker.in_sync

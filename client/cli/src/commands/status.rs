@@ -89,7 +89,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     match brokers {
         Some(brokers) => {
             print_line("")?;
-            brokers::show(brokers)
+            brokers::show(brokers, None)
         }
         None => Ok(()),
     }

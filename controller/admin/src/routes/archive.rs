@@ -32,6 +32,7 @@ pub(crate) async fn get(
         retention_ms: image.archive_retention().as_millis() as u64,
         newest_point: points.newest.map(|it| it.to_string()),
         newest_point_age_ms: points.age.map(|it| it.as_millis() as u64),
+        size: archive.status().size,
         chunk_bytes: image.remote_logs().map(|(_, _, log)| log.bytes).sum(),
         tiered_partitions: (image.remote_logs())
             .filter(|(topic_id, index, log)| {
@@ -46,6 +47,7 @@ pub(crate) async fn get(
             problems: Vec::new(),
             ..job
         }),
+        last_verified: archive.last_verified(),
         health: health::report_for(&access, findings),
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Extension;
 use axum::extract::State;
-use kuorum_admin_api::{BrokerSize, NameQuery, Sizes, SizesQuery, TopicSize};
+use kuorum_admin_api::{BrokerDisk, BrokerSize, NameQuery, Sizes, SizesQuery, TopicSize};
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::usage::ReplicaUsage;
 
@@ -50,12 +50,22 @@ pub(crate) async fn get(
     let unreachable = image
         .brokers()
         .filter(|broker| !usage.brokers.contains_key(&broker.id));
+    let may_describe_cluster = access.allows(Operation::Describe, Resource::CLUSTER);
+    let disks = usage.brokers.iter().filter_map(|(id, disk)| {
+        disk.filter(|_| may_describe_cluster)
+            .map(|disk| BrokerDisk {
+                id: id.0,
+                used_bytes: disk.used_bytes,
+                available_bytes: disk.available_bytes,
+            })
+    });
     Json(Sizes {
         topics: topics.filter(|topic| !topic.brokers.is_empty()).collect(),
-        brokers: match access.allows(Operation::Describe, Resource::CLUSTER) {
+        brokers: match may_describe_cluster {
             true => by_broker(usage.replicas.values().flatten()),
             false => Vec::new(),
         },
+        disks: disks.collect(),
         unreachable_brokers: unreachable.map(|broker| broker.id.0).collect(),
         filtered: access.filters(Operation::Describe, ResourceType::Topic),
     })

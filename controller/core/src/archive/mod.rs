@@ -13,6 +13,7 @@ mod restore_offsets;
 mod restore_search;
 mod restore_topic;
 mod reupload;
+mod size;
 mod sources;
 mod status;
 mod store_check;
@@ -168,6 +169,7 @@ impl Archive {
             tokio::join!(
                 store_check::run(self).boxed(),
                 self.take_points().boxed(),
+                size::run(self).boxed(),
                 thinning::run(self).boxed(),
                 garbage::run(self).boxed(),
             );

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use kuorum_admin_api::ArchiveVerified;
 use kuorum_metadata::snapshot;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,8 @@ const MAGIC: [u8; 8] = *b"KUORNOTE";
 struct Notes {
     since_collection_ms: u64,
     damage: BTreeMap<String, String>,
+    #[serde(default)]
+    verified: Option<(String, ArchiveVerified)>,
 }
 
 impl Archive {
@@ -29,6 +32,7 @@ impl Archive {
         let (notes, mut status) = (notes.unwrap_or_default(), self.status.lock());
         status.since_collection_ms += notes.since_collection_ms;
         status.damage.extend(notes.damage);
+        status.verified = status.verified.take().or(notes.verified);
         Ok(())
     }
 
@@ -41,6 +45,7 @@ impl Archive {
         let notes = Notes {
             since_collection_ms: status.since_collection_ms,
             damage: status.damage,
+            verified: status.verified,
         };
         let text = serde_json::to_vec(&notes).expect("numbers and strings serialize");
         let bytes = snapshot::seal(MAGIC, 0, &text);

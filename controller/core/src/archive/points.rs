@@ -82,6 +82,13 @@ impl Points {
         self.0.send_modify(|state| state.distrusts_tails = true);
     }
 
+    /// Waits until `count` points were written since this controller became active.
+    pub(super) async fn wait_for_count(&self, count: u64) {
+        let mut states = self.0.subscribe();
+        // The sender is `self`, so the channel stays open.
+        drop(states.wait_for(|state| state.status.taken >= count).await);
+    }
+
     /// Asks for a point, and returns the number of the request.
     fn request(&self) -> u64 {
         let mut number = 0;

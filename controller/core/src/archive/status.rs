@@ -4,6 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use kuorum_admin_api::{ArchiveSize, ArchiveVerified};
 use kuorum_archive::{ArchiveError, ErrorKind};
 
 /// The most problems that are kept of one task.
@@ -18,6 +19,10 @@ pub struct Status {
     pub other_clusters: Vec<String>,
     /// The inherited prefixes that the newest restore point records as copied.
     pub unneeded_sources: BTreeSet<String>,
+    /// The last measurement of this cluster's objects.
+    pub size: Option<ArchiveSize>,
+    /// The last verification of a whole point, and the URL at which it read the objects.
+    pub(super) verified: Option<(String, ArchiveVerified)>,
     /// How long active controllers have waited since garbage collection's last counted pass.
     pub(super) since_collection_ms: u64,
     /// What is wrong with objects, by [`object_name`]. An entry stays until garbage collection

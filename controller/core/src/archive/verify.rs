@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kuorum_admin_api::ArchiveJob;
+use kuorum_admin_api::{ArchiveJob, ArchiveVerified};
 use kuorum_archive::{ArchiveError, Observer, PointRef, Store};
 use kuorum_protocol::TopicId;
 
@@ -24,6 +24,9 @@ impl Archive {
             let is_complete = result.map_err(|error| job.fail(error)).is_ok();
             // Health is about this cluster's own points.
             if store.owns(&point.key) {
+                if only.is_none() {
+                    archive.record_verified(&point, &job);
+                }
                 let is_complete = is_complete && only.is_none();
                 archive.record_damage(job.damage(), is_complete).await;
             }
@@ -33,6 +36,22 @@ impl Archive {
     /// Returns the latest verification on this controller.
     pub fn verification(&self) -> Option<ArchiveJob> {
         self.jobs.lock().verification.as_ref().map(Job::view)
+    }
+
+    /// Returns the last verification of a whole point. One at another URL does not count, because
+    /// it says nothing about the copy.
+    pub fn last_verified(&self) -> Option<ArchiveVerified> {
+        let (url, verified) = self.status.lock().verified.clone()?;
+        (self.url() == Some(url.as_str())).then_some(verified)
+    }
+
+    fn record_verified(&self, point: &PointRef, job: &Job) {
+        let verified = ArchiveVerified {
+            point: point.id.to_string(),
+            at_ms: self.clock.now().wall.0,
+            problem_count: job.view().problem_count,
+        };
+        self.status.lock().verified = self.url().map(|url| (url.to_owned(), verified));
     }
 
     /// Reads those objects of a topic that no recent verification has, and returns the problems.
@@ -64,7 +83,7 @@ impl Archive {
         if is_complete || !gaps.is_empty() {
             self.status.lock().report(Task::Verification, gaps);
         }
-        if !self.status().damage.is_empty() {
+        if is_complete || !self.status().damage.is_empty() {
             // If this fails, garbage collection's next round saves them.
             drop(self.save_notes().await);
         }

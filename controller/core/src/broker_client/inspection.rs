@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::ClientUsage;
-use kuorum_admin_api::TopicRecord;
+use kuorum_admin_api::{ClientQuery, ClientUsage, TopicRecord};
 use kuorum_metadata::rpc::activity::{ActivityCursor, ActivityReport, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
     ClientsReport, PATH_CLIENTS, PATH_RECORD, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS,
@@ -70,13 +69,17 @@ impl BrokerClient {
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Returns the clients of each unfenced broker, or `None` for one that did not respond.
+    /// Returns the clients of each unfenced broker, or `None` for one that did not respond. Older
+    /// brokers ignore `query`.
     pub async fn clients(
         &self,
         image: &MetadataImage,
+        query: &ClientQuery,
     ) -> Vec<(BrokerId, Option<ClientsReport<ClientUsage>>)> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let ask = |broker: &BrokerImage| self.fetch_json(self.client.get(broker, PATH_CLIENTS));
+        let ask = |broker: &BrokerImage| {
+            self.fetch_json(self.client.get(broker, PATH_CLIENTS).query(query))
+        };
         let reports = brokers.map(|broker| {
             let (id, report) = (broker.id, ask(broker));
             async move { (id, report.await) }

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use kuorum_admin_api::ClientQuery;
 use kuorum_metadata::record::UserCredential;
 use kuorum_protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use kuorum_protocol::messages::fetch::FetchResponse;
@@ -163,6 +164,79 @@ impl Client {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_client_that_is_too_old_or_does_not_log_in_is_listed_as_refused() {
+    /// Returns the client id, request and error of each refusal.
+    fn refusals(broker: &TestBroker) -> Vec<String> {
+        let (services, all) = (&broker.services, ClientQuery::default());
+        let (now, image) = (services.clock.wall(), services.metadata.image());
+        let report = services.metrics.open_connections.report(&all, now, &image);
+        let mut found = Vec::new();
+        for client in report.closed {
+            let id = client.client_id.unwrap_or_default();
+            let refusals = client.usage.unwrap().refusals.into_iter();
+            found.extend(refusals.map(|it| format!("{id}: {} {}", it.request, it.error)));
+        }
+        found.sort();
+        found
+    }
+    // A header with the correlation id 7, and no body.
+    let request = |api: ApiKey, version: u8, client_id: &str| {
+        let header = [
+            0,
+            api.key() as u8,
+            0,
+            version,
+            0,
+            0,
+            0,
+            7,
+            0,
+            client_id.len() as u8,
+        ];
+        Bytes::from([&header[..], client_id.as_bytes()].concat())
+    };
+
+    let open = broker("").await;
+    for (api, version, client_id) in [
+        (ApiKey::Fetch, 2, "old"),
+        (ApiKey::Metadata, 1, "broken"),
+        (ApiKey::ApiVersions, 99, "newer"),
+    ] {
+        let mut client = Client::connect(&open, CLIENT, None);
+        client.send(request(api, version, client_id)).await;
+    }
+    assert_eq!(
+        refusals(&open),
+        [
+            "broken: Metadata INVALID_REQUEST",
+            "old: Fetch UNSUPPORTED_VERSION"
+        ]
+    );
+
+    let secured = broker(SASL).await;
+    for client_id in ["wrong", "unconfigured", "hasty"] {
+        let mut client = Client::connect(&secured, CLIENT, None);
+        client
+            .send(request(ApiKey::ApiVersions, 0, client_id))
+            .await;
+        match client_id {
+            "wrong" => assert!(client.log_in(1, &plain("alice", "no"), None).await.is_err()),
+            "unconfigured" => assert!(!client.is_served().await),
+            // It leaves in the middle of its login.
+            _ => assert_eq!(client.handshake(1, "PLAIN").await, 0),
+        }
+        client.dispatch.disconnected(client.session);
+    }
+    assert_eq!(
+        refusals(&secured),
+        [
+            "unconfigured: Metadata CONNECTION_CLOSED",
+            "wrong: SaslAuthenticate SASL_AUTHENTICATION_FAILED"
+        ]
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,41 @@
+//! Measures the total size of this cluster's objects, by listing them after a restore point.
+//!
+//! Invariant: this costs one request for each point on average. A listing that took several
+//! requests is repeated only after as many points.
+
+use futures_util::TryStreamExt;
+use kuorum_admin_api::ArchiveSize;
+
+use super::Archive;
+
+/// How many objects S3 lists in one response.
+const OBJECTS_PER_REQUEST: u64 = 1_000;
+
+pub(super) async fn run(archive: &Archive) {
+    let mut due = 1;
+    loop {
+        archive.points.wait_for_count(due).await;
+        let points = archive.point_status().taken;
+        let mut size = ArchiveSize {
+            bytes: 0,
+            objects: 0,
+            at_ms: archive.clock.now().wall.0,
+        };
+        let mut listed = archive.store().list(&archive.prefix());
+        let is_complete = loop {
+            match listed.try_next().await {
+                Ok(Some(object)) => {
+                    size.bytes += object.size;
+                    size.objects += 1;
+                }
+                Ok(None) => break true,
+                // The store check reports a store that fails.
+                Err(_) => break false,
+            }
+        };
+        due = points + 1 + size.objects / OBJECTS_PER_REQUEST;
+        if is_complete {
+            archive.status.lock().size = Some(size);
+        }
+    }
+}
