@@ -1,6 +1,7 @@
 // The page on a cluster with TLS, logins and ACLs.
 
 import assert from 'node:assert/strict'
+import { readdirSync, statSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { button, confirm, inspect, launch, newPage, settled, shows, visit } from './browser.js'
 import { Cluster, until } from './cluster.js'
@@ -40,12 +41,37 @@ test('a permalink opens after the login, and a wrong password is explained', asy
 
 test('a restore point is written and verified', async () => {
   await visit(admin, '/archive')
+  await shows(admin, 'not on record')
   await button(admin, 'Write a point').click()
   await button(admin.getByRole('dialog'), 'Write point').click()
   await admin.getByRole('row', { name: 'Requested' }).getByRole('button').click()
   await button(admin.getByRole('dialog'), 'Verify').click()
   await shows(admin, 'is intact')
+  await shows(admin, 'ago, intact')
+  await until('the total size is that of the files', async () => {
+    const { url, prefix, size } = await cluster.api('GET', '/archive')
+    const entries = readdirSync(`${new URL(url).pathname}/${prefix}`, { recursive: true, withFileTypes: true })
+    const files = entries.filter(entry => entry.isFile())
+    const bytes = files.reduce((sum, { parentPath, name }) => sum + statSync(`${parentPath}/${name}`).size, 0)
+    // The verification's note may have been written after the listing.
+    return size.bytes > 1000 && Math.abs(bytes - size.bytes) < 500
+  })
+  await shows(admin, /^\d+ objects at /)
   await inspect(admin, 'archive')
+})
+
+test('the last verification outlives the active controller', async () => {
+  const { last_verified } = await cluster.api('GET', '/archive')
+  const { id } = (await cluster.api('GET', '/quorum')).voters.find(({ role }) => role === 'leader')
+  await cluster.control('stop', 'controller', id)
+  await cluster.control('start', 'controller', id)
+  const known = await until('the notes are read', async () => (await cluster.api('GET', '/archive')).last_verified)
+  assert.deepEqual(known, last_verified)
+  await cluster.healthy()
+  await admin.context().clearCookies()
+  await admin.reload()
+  await logIn(admin, 'admin', cluster.password)
+  await shows(admin, 'ago, intact')
 })
 
 test('a user and an ACL are created, checked and deleted', async () => {

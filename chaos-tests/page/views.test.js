@@ -197,6 +197,19 @@ test('a client is listed with its last error and the topic', async () => {
   await inspect(page, 'long-clients')
 })
 
+test('ACLs hide refused clients, and then their topics', async t => {
+  const tab = await loggedIn(USER, PASSWORD)
+  t.after(() => tab.close())
+  await Promise.all([tab.waitForResponse(/clients\?refused/), visit(tab, `/topics/${PAYMENTS}`)])
+  assert.equal(await tab.evaluate(async () => (await fetch('api/v1/clients?refused=true')).status), 403)
+  assert.deepEqual(await tab.evaluate(async () => (await (await fetch('api/v1/sizes')).json()).disks), [])
+  await cluster.api('POST', '/acls', { acls: [acl('CLUSTER', 'kafka-cluster')] })
+  await until('the ACL applies', () => tab.evaluate(async () => (await fetch('api/v1/clients')).ok))
+  await visit(tab, '/')
+  await shows(tab.locator('.refusals'), 'MESSAGE_TOO_LARGE')
+  assert.doesNotMatch(await tab.evaluate(async () => (await fetch('api/v1/clients')).text()), /tiny|"message": ?"/)
+})
+
 test('a group whose name a URL would resolve has its page', async () => {
   await cluster.idleGroup('..', SOLO)
   await visit(page, '/groups/..')

@@ -8,9 +8,9 @@
 /** @typedef {Record<string, unknown>} Attributes */
 
 const SVG_NAMESPACE = 'http://www.w3.org/2000/svg'
-// Control characters are invalid in an exported SVG, and direction overrides can disguise a name.
+// Control characters are invalid in an exported SVG, and direction marks and line separators can disguise a name.
 // eslint-disable-next-line no-control-regex
-const UNPRINTABLE = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f\u202a-\u202e\u2066-\u2069\ufffe\uffff]/g
+const UNPRINTABLE = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufffe\uffff]/g
 
 /** An element that is not in the document yet. */
 export class Tag {

@@ -2,7 +2,7 @@
 
 import { get, list } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, number, words } from '../lib/format.js'
+import { UNKNOWN, bytes, number, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { badge, loaded } from './panel.js'
 import { table } from './table.js'
@@ -16,6 +16,19 @@ export function brokerState({ state, silent_ms, decommissioning }) {
   if (silent_ms !== undefined) return badge('warn', 'Silent')
   if (decommissioning) return badge('info', 'Leaving')
   return state === 'active' ? badge('good', 'Up') : badge('info', words(state))
+}
+
+/**
+ * Returns a broker's free disk space, and a note with the size of its disks.
+ * @param {Api.Sizes | undefined} sizes
+ * @param {number} id
+ * @returns {[free: string, note?: string]}
+ */
+export function freeSpace(sizes, id) {
+  const disk = sizes?.disks?.find(disk => disk.id === id)
+  if (!disk) return [UNKNOWN]
+  const total = disk.used_bytes + disk.available_bytes
+  return [bytes(disk.available_bytes), `of ${bytes(total)}`]
 }
 
 /** @param {Api.QuorumVoter} voter */

@@ -11,11 +11,14 @@ import { card, loaded, tabs } from './panel.js'
 
 const STEP_MS = 2000
 
-/** @type {{name: string, field: 'records_in' | 'bytes_in' | 'bytes_out', label: string, format: typeof bytes}[]} */
+/** @typedef {'records_in' | 'bytes_in' | 'bytes_out' | 'failed_writes'} Field */
+
+/** @type {{name: string, field: Field, label: string, format: typeof bytes}[]} */
 const MEASURES = [
   { name: 'Records', field: 'records_in', label: 'Records written per second', format: compact },
   { name: 'In', field: 'bytes_in', label: 'Bytes written per second', format: bytes },
   { name: 'Out', field: 'bytes_out', label: 'Bytes read per second', format: bytes },
+  { name: 'Failed', field: 'failed_writes', label: 'Failed batches per second, including retries', format: compact },
 ]
 
 /** @param {string} [topic] */
@@ -28,9 +31,15 @@ export function watchThroughput(topic) {
 
   /**
    * The newest point is unknown until it is complete, so the one before may stand in.
-   * @param {typeof MEASURES[0]['field']} field
+   * @param {Field} field
    */
   const latest = field => rates.data?.[field].slice(-2).findLast(value => value !== null)
+
+  /** @returns {[name: string, value: string, note: string]} */
+  function writesTile() {
+    const failed = latest('failed_writes')
+    return ['Writes', compact(latest('records_in')), failed ? `records/s, ${compact(failed)} failed/s` : 'records/s']
+  }
 
   function draw() {
     const measure = MEASURES.find(({ field }) => field === chosen('rate')) ?? MEASURES[0]
@@ -50,5 +59,5 @@ export function watchThroughput(topic) {
       ),
     )
   }
-  return { latest, draw }
+  return { latest, writesTile, draw }
 }

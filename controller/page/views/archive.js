@@ -1,8 +1,8 @@
-// `#/archive`: the restore points, how old the newest is, and what fails.
+// `#/archive`: the restore points, how old the newest is, the total size, and what fails.
 
-import { get, list, send } from '../lib/api.js'
+import { get, list, now, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { MINUTE, bytes, counted, duration, moment, number, words } from '../lib/format.js'
+import { MINUTE, SECOND, UNKNOWN, bytes, counted, duration, moment, number, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { action } from '../parts/dialog.js'
 import { reasonList } from '../parts/health.js'
@@ -37,6 +37,19 @@ function verification({ point, finished, objects, bytes: size, problem_count: pr
   return problems
     ? notice('bad', `Verifying ${point} found ${counted(problems, 'problem')}.`)
     : notice('good', `${point} is intact: ${read}.`)
+}
+
+/** @param {Api.ArchiveStatus} status @returns {[name: string, value: string, note: string]} */
+const sizeTile = ({ size }) =>
+  size
+    ? ['Total size', bytes(size.bytes), `${counted(size.objects, 'object')} at ${moment(size.at_ms)}`]
+    : ['Total size', UNKNOWN, 'not measured yet']
+
+/** @param {Api.ArchiveStatus} status @returns {[name: string, value: string, note: string]} */
+function verifiedTile({ last_verified: last }) {
+  if (!last) return ['Last verified', UNKNOWN, 'not on record']
+  const result = last.problem_count ? counted(last.problem_count, 'problem') : 'intact'
+  return ['Last verified', duration(Math.round((now() - last.at_ms) / SECOND) * SECOND), `ago, ${result}`]
 }
 
 /** @param {Api.RestorePoint[]} points */
@@ -87,9 +100,10 @@ export default function archive() {
         ? [
             tiles([
               ['Newest point', duration(data.newest_point_age_ms), 'old'],
+              sizeTile(data),
+              verifiedTile(data),
               ['Interval', duration(data.interval_ms)],
               ['Points stay', duration(data.retention_ms)],
-              ['In chunks', bytes(data.chunk_bytes)],
               ['Tiered', number(data.tiered_partitions), 'partitions'],
             ]),
             card(

@@ -7,7 +7,7 @@ import { watch } from '../lib/screen.js'
 import { action } from '../parts/dialog.js'
 import { search, searched } from '../parts/fields.js'
 import { reasonList } from '../parts/health.js'
-import { brokerState } from '../parts/nodes.js'
+import { brokerState, freeSpace } from '../parts/nodes.js'
 import { card, empty, gaps, heading, loaded, notice, tiles } from '../parts/panel.js'
 import { watchSettings } from '../parts/settings.js'
 import { table } from '../parts/table.js'
@@ -107,6 +107,8 @@ export default function broker(id) {
   const clients = watch(() => get('/clients'), { everyMs: 10_000, onEvents: false })
   /** @type {Source<Api.Scrub>} */
   const scrub = watch(() => get(path`/brokers/${id}/scrub`), { everyMs: 10_000, onEvents: false })
+  /** @type {Source<Api.Sizes>} */
+  const sizes = watch(() => get('/sizes'), { everyMs: 15_000, onEvents: false })
   const settings = watchSettings(path`/brokers/${id}/configs`)
 
   return () => {
@@ -141,6 +143,7 @@ export default function broker(id) {
         ['State', brokerState(data)],
         ['Leads', number(data.leaders), 'partitions'],
         ['Replicas in sync', number(data.in_sync), `of ${number(data.replicas)}`],
+        ['Disk free', ...freeSpace(sizes.data, data.id)],
         scrubTile(scrub.isStale ? undefined : scrub.data),
         ['Rack', data.rack ?? UNKNOWN],
         ['Version', data.version],

@@ -1,11 +1,12 @@
 // `#/brokers`: all nodes, and why some of them must not be stopped now.
 
 import { get } from '../lib/api.js'
+import { h } from '../lib/dom.js'
 import { UNKNOWN, bytes, number } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { largest, meter } from '../parts/cells.js'
 import { reasonList } from '../parts/health.js'
-import { watchNodes } from '../parts/nodes.js'
+import { freeSpace, watchNodes } from '../parts/nodes.js'
 import { card, heading } from '../parts/panel.js'
 
 export default function brokers() {
@@ -28,6 +29,14 @@ export default function brokers() {
             cell: ({ broker }) => (broker ? `${number(broker.in_sync)} of ${number(broker.replicas)}` : UNKNOWN),
           },
           { name: 'On disk', kind: 'number', cell: ({ id }) => meter(size(id), most, bytes(size(id))) },
+          {
+            name: 'Disk free',
+            kind: 'number',
+            cell({ id }) {
+              const [free, note] = freeSpace(sizes.data, id)
+              return [free, ' ', h('span.quiet', note)]
+            },
+          },
           { name: 'Rack', cell: ({ broker }) => broker?.rack ?? UNKNOWN },
           { name: 'Version', cell: ({ broker }) => broker?.version ?? UNKNOWN },
         ]),

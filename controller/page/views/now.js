@@ -1,9 +1,9 @@
-// `#/`: health, nodes, throughput, partitions and the groups that lag most.
+// `#/`: refused clients, health, nodes, throughput, partitions and the groups that lag most.
 
 import { matrixDrawing } from '../drawings/matrix.js'
 import { get, list } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, compact, counted, number } from '../lib/format.js'
+import { UNKNOWN, bytes, counted, number } from '../lib/format.js'
 import { chosen, linkWith } from '../lib/route.js'
 import { remembered, watch } from '../lib/screen.js'
 import { groupColumns } from '../parts/cells.js'
@@ -12,6 +12,7 @@ import { exportButton, figure } from '../parts/figure.js'
 import { healthCard } from '../parts/health.js'
 import { watchNodes } from '../parts/nodes.js'
 import { card, empty, gaps, heading, loaded, notice, tabs, tiles } from '../parts/panel.js'
+import { watchRefusals } from '../parts/refusals.js'
 import { table } from '../parts/table.js'
 import { watchThroughput } from '../parts/throughput.js'
 
@@ -107,6 +108,7 @@ export default function now() {
     everyMs: 30_000,
     key: () => chosen('state'),
   })
+  const refusals = watchRefusals()
   const nodes = watchNodes()
   const throughput = watchThroughput()
   /** @type {Source<Api.List<Api.Group>>} */
@@ -120,7 +122,10 @@ export default function now() {
     const counts = matrix.data?.counts
     return [
       heading('Now', { about: nodes.quorum.data && `Cluster ${nodes.quorum.data.cluster_id}` }),
+      // A problem of the cluster may be the cause of the refusals, so it comes first.
+      health.data?.healthy !== false && refusals.draw(),
       healthCard(health),
+      health.data?.healthy === false && refusals.draw(),
       salvageNotice(salvage.data?.items ?? []),
       tiles([
         [
@@ -133,7 +138,7 @@ export default function now() {
           number(counts && counts.total - counts.under_replicated),
           counts && `of ${number(counts.total)}`,
         ],
-        ['Writes', compact(throughput.latest('records_in')), 'records/s'],
+        throughput.writesTile(),
         ['In', bytes(throughput.latest('bytes_in')), '/s'],
         ['Out', bytes(throughput.latest('bytes_out')), '/s'],
       ]),

@@ -1,12 +1,13 @@
-// `#/topics/NAME`: the guarantee, sizes, partitions and settings of one topic.
+// `#/topics/NAME`: the refused clients, guarantee, sizes, partitions and settings of one topic.
 
 import { get, list, path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, compact, counted, moment, number, plainCause, words } from '../lib/format.js'
+import { UNKNOWN, bytes, counted, moment, number, plainCause, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { brokerLink, groupColumns, largest, meter, topicState } from '../parts/cells.js'
 import { mirrorLink } from '../parts/mirror-state.js'
 import { badge, card, empty, gaps, loaded, notice, tiles } from '../parts/panel.js'
+import { watchRefusals } from '../parts/refusals.js'
 import { watchSettings } from '../parts/settings.js'
 import { table } from '../parts/table.js'
 import { watchThroughput } from '../parts/throughput.js'
@@ -134,6 +135,7 @@ export default function topic(name) {
   const sizes = watch(() => get('/sizes', { topic: name }), { everyMs: 15_000, onEvents: false })
   /** @type {Source<Api.List<Api.Group>>} */
   const consumers = watch(() => get('/lag', { topic: name }), { everyMs: 10_000, onEvents: false })
+  const refusals = watchRefusals(name)
   const throughput = watchThroughput(name)
   const settings = watchSettings(`${route}/configs`, name)
 
@@ -150,6 +152,7 @@ export default function topic(name) {
     const size = sizes.data?.topics[0]
     return [
       topicHeading(name, 'overview', true),
+      refusals.draw(),
       data.mirror &&
         notice(
           'info',
@@ -167,11 +170,11 @@ export default function topic(name) {
           ` survives ${data.survives}.`,
         ),
       tiles([
-        ['State', topicState(data)],
+        ['State', [topicState(data), refusals.topicBadges()(name)]],
         ['Partitions', number(data.partitions), `× ${counted(data.replication_factor, 'replica')}`],
         ['Records', ...recordCount(partitions.data?.items ?? [])],
         ['Size', bytes(size?.log_bytes), size && `${bytes(size.bytes)} with replicas`],
-        ['Writes', compact(throughput.latest('records_in')), 'records/s'],
+        throughput.writesTile(),
       ]),
       consumersCard(consumers),
       card(

@@ -8,6 +8,7 @@ import { largest, meter, topicLink, topicState } from '../parts/cells.js'
 import { action } from '../parts/dialog.js'
 import { field, search, searched, toggle } from '../parts/fields.js'
 import { badge, card, empty, gaps, heading, loaded } from '../parts/panel.js'
+import { watchRefusals } from '../parts/refusals.js'
 import { table } from '../parts/table.js'
 
 /** @import { Source } from '../lib/source.js' */
@@ -40,6 +41,7 @@ export default function topics() {
   const all = watch(() => list('/topics'), { everyMs: 10_000 })
   /** @type {Source<Api.Sizes>} */
   const sizes = watch(() => get('/sizes'), { everyMs: 15_000, onEvents: false })
+  const refusals = watchRefusals()
 
   return () => {
     const sizeByName = new Map(sizes.data?.topics.map(size => [size.name, size]))
@@ -49,6 +51,7 @@ export default function topics() {
       ({ internal }) => !internal || chosen('internal'),
     )
     const most = largest(rows, onDisk)
+    const refusalBadge = refusals.topicBadges()
     return [
       heading('Topics', { actions: action('Create topic', create, 'primary') }),
       card(
@@ -60,7 +63,11 @@ export default function topics() {
           rows.length
             ? table('Topics', rows, [
                 { name: 'Topic', kind: 'wide', sort: ({ name }) => name, cell: topicName },
-                { name: 'State', sort: topic => topic.leaderless + topic.under_replicated, cell: topicState },
+                {
+                  name: 'State',
+                  sort: topic => topic.leaderless + topic.under_replicated,
+                  cell: topic => [topicState(topic), ' ', refusalBadge(topic.name)],
+                },
                 {
                   name: 'Partitions',
                   kind: 'number',
