@@ -23,7 +23,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::api_key::ApiKey;
-use crate::wire::{Decoder, Encoder, WireError};
+use crate::wire::{Decoder, Encoder, MAX_STRING_BYTES, WireError};
 
 /// What `Debug` shows in place of a secret field's value.
 pub(crate) const REDACTED: &str = "<redacted>";
@@ -319,6 +319,20 @@ pub(crate) fn put_checked<T: Field>(
     value.put(version, out)
 }
 
+/// Encodes an error's message, cut to the longest string. A message may quote a long name from the
+/// request, and a response that cannot be encoded would close the connection.
+pub(crate) fn put_error_message(
+    message: &Option<String>,
+    nullable: bool,
+    version: i16,
+    out: &mut Encoder,
+) -> Result<(), WireError> {
+    match message {
+        Some(text) => out.put_string(Some(&text[..text.floor_char_boundary(MAX_STRING_BYTES)])),
+        None => put_checked(message, nullable, version, out),
+    }
+}
+
 /// Decodes a field. Fails if it is null and this version does not allow that.
 pub(crate) fn get_checked<T: Field>(
     nullable: bool,
@@ -377,7 +391,7 @@ macro_rules! message {
                 $(message!(@untagged $($tag)? => {
                     if ($versions).contains(&version) {
                         let nullable = message!(@nullable version $($null)?);
-                        $crate::message::put_checked(&self.$field, nullable, version, out)?;
+                        message!(@encoder $field)(&self.$field, nullable, version, out)?;
                     }
                 });)+
                 if out.flexible() {
@@ -462,6 +476,9 @@ macro_rules! message {
 
     (@untagged => $body:block) => { $body };
     (@untagged $tag:literal => $body:block) => {};
+
+    (@encoder error_message) => { $crate::message::put_error_message };
+    (@encoder $other:ident) => { $crate::message::put_checked };
 
     (@debug $value:expr) => { $value };
     (@debug $value:expr, secret) => { &format_args!("{}", $crate::message::REDACTED) };

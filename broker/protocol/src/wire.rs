@@ -58,7 +58,7 @@ pub enum WireError {
 }
 
 /// The maximum string length in bytes, in both the legacy and the compact encoding.
-const MAX_STRING_BYTES: usize = i16::MAX as usize;
+pub const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// Returns how many bytes of memory may be allocated while decoding a frame of `len` bytes. A small
 /// frame is allowed a large multiple of its size, because small values can be about ten times

@@ -608,3 +608,17 @@ fn librdkafkas_extra_byte_in_alter_user_scram_credentials_is_ignored() {
         assert_eq!(decoded.is_ok(), is_valid, "{extra}");
     }
 }
+
+#[test]
+fn an_error_message_is_cut_to_the_longest_string() {
+    use super::describe_acls::DescribeAclsResponse;
+    let response = DescribeAclsResponse {
+        error_message: Some("é".repeat(20_000)),
+        ..DescribeAclsResponse::default()
+    };
+    for version in [1, 3] {
+        let decoded: DescribeAclsResponse =
+            decode_body(version, encode(version, &response)).unwrap();
+        assert_eq!(decoded.error_message, Some("é".repeat(16_383)));
+    }
+}
