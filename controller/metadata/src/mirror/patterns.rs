@@ -1,9 +1,15 @@
-//! The globs with which a mirror selects topics and groups.
+//! The globs with which a mirror selects topics and groups, and that exempt topics from the floor.
 
 use std::fmt;
 
-use kuorum_protocol::glob::matches_with;
+use kuorum_protocol::glob::{matches_with, searched_len};
 use serde::{Deserialize, Serialize};
+
+use crate::config_def::items;
+
+/// The limit for the sum of [`searched_len`] over a list. The active controller matches every name
+/// in a request against the list, and handles no heartbeat meanwhile.
+const MAX_SEARCHED_LEN: usize = 500;
 
 /// Globs in which `*` stands for any text and `?` for one character. A glob that starts with `!`
 /// excludes the names that it matches, wherever it stands in the list.
@@ -11,6 +17,24 @@ use serde::{Deserialize, Serialize};
 pub struct Patterns(pub Vec<String>);
 
 impl Patterns {
+    /// Reads globs that are separated by commas.
+    pub fn from_list(list: &str) -> Self {
+        Self(items(list).map(str::to_owned).collect())
+    }
+
+    /// Refuses a list that could take too long to match.
+    pub fn check_cost(&self) -> Result<(), String> {
+        let searched: usize = self.0.iter().map(|glob| searched_len(glob)).sum();
+        match searched <= MAX_SEARCHED_LEN {
+            true => Ok(()),
+            false => Err(format!(
+                "matching these patterns could stall the controller: they have {searched} \
+                 characters from their first to their last *, and the limit is \
+                 {MAX_SEARCHED_LEN}; use patterns with a single *"
+            )),
+        }
+    }
+
     pub fn matches(&self, name: &str) -> bool {
         self.included().any(|glob| matches(glob, name)) && !self.excludes(name)
     }
@@ -34,10 +58,10 @@ impl Patterns {
             let mut exclusions = self.excluded().chain(other.excluded());
             !exclusions.any(|exclusion| covers(exclusion, glob))
         };
-        self.included().filter(is_left).find_map(|ours| {
-            let mut theirs = other.included().filter(is_left);
-            Some((ours, theirs.find(|theirs| intersect(ours, theirs))?))
-        })
+        let theirs: Vec<&str> = other.included().filter(is_left).collect();
+        self.included()
+            .filter(is_left)
+            .find_map(|ours| Some((ours, *theirs.iter().find(|theirs| intersect(ours, theirs))?)))
     }
 
     pub fn included(&self) -> impl Iterator<Item = &str> {

@@ -170,6 +170,7 @@ pub fn check_link(image: &MetadataImage, link: &MirrorLink) -> Result<(), Refusa
         .and_then(|()| check_source(link))
         .and_then(|()| check_topics(&link.topics))
         .and_then(|()| check_list("group patterns", &link.groups.0))
+        .and_then(|()| check_cost(image, link))
         .map_err(Refusal::invalid_request)?;
     let others = image.mirrors().filter(|other| other.name != link.name);
     for other in others.filter(|other| other.ended.is_none() && link.ended.is_none()) {
@@ -268,6 +269,18 @@ fn check_topics(topics: &Patterns) -> Result<(), String> {
             "{name} is an internal topic and is never mirrored; group patterns copy offsets"
         )),
     }
+}
+
+/// Checks only patterns that change, so that a mirror with slow ones can still be paused.
+fn check_cost(image: &MetadataImage, link: &MirrorLink) -> Result<(), String> {
+    let known = image.mirror(&link.name);
+    if known.is_none_or(|known| known.topics != link.topics) {
+        link.topics.check_cost()?;
+    }
+    if known.is_none_or(|known| known.groups != link.groups) {
+        link.groups.check_cost()?;
+    }
+    Ok(())
 }
 
 fn check_list(what: &str, items: &[String]) -> Result<(), String> {

@@ -293,6 +293,8 @@ fn creation() {
         (|it| it.topics = patterns("!a"),                  InvalidRequest, "needs a topic pattern"),
         (|it| it.topics = patterns("^(a|b)$"),             InvalidRequest, "not regular expressions"),
         (|it| it.topics = patterns("__consumer_offsets"),  InvalidRequest, "internal topic"),
+        (|it| it.topics.0 = vec!["a*b*".into(); 251],      InvalidRequest, "stall the controller"),
+        (|it| it.groups.0 = vec!["a*b*".into(); 251],      InvalidRequest, "stall the controller"),
         (|it| it.groups.0.push(String::new()),             InvalidRequest, "group patterns"),
     ];
     for (change, expected, words) in rows {
