@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::Refusal;
-use kuorum_metadata::config_def::items;
 use kuorum_metadata::image::{MetadataImage, is_internal_topic};
 use kuorum_metadata::mirror::Patterns;
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
@@ -26,14 +25,16 @@ pub(super) fn check_new(
     replicas: usize,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    check_replicas(image, topic, usize::MAX, replicas)?;
-    SETTINGS.into_iter().try_for_each(|name| {
-        let value = configs
-            .get(name)
-            .cloned()
-            .or_else(|| image.effective_topic_value(topic, name));
-        check(image, topic, name, &value.unwrap_or_default())
-    })
+    let checked = check_replica_count(image, replicas).and_then(|()| {
+        SETTINGS.into_iter().try_for_each(|name| {
+            let value = configs
+                .get(name)
+                .cloned()
+                .or_else(|| image.effective_topic_value(topic, name));
+            check(image, name, &value.unwrap_or_default())
+        })
+    });
+    unless_exempt(image, Some(topic), checked)
 }
 
 /// Checks a reassignment from `before` to `after` replicas.
@@ -46,14 +47,7 @@ pub(super) fn check_replicas(
     if after >= before {
         return Ok(());
     }
-    check(image, topic, REPLICAS, &after.to_string())?;
-    // `min.insync.replicas` counts only up to the number of replicas.
-    check(image, topic, MIN_ISR, &after.to_string()).map_err(|refusal| {
-        Refusal::new(
-            refusal.code,
-            format!("with {after} replica(s), {}", refusal.message),
-        )
-    })
+    unless_exempt(image, Some(topic), check_replica_count(image, after))
 }
 
 /// Checks changes to a topic's settings, or to the defaults that all topics inherit.
@@ -62,10 +56,9 @@ pub(super) fn check_changes(
     resource: &ConfigResource,
     changes: &[MetadataRecord],
 ) -> Result<(), Refusal> {
-    // No topic has the empty name, so it gets the defaults.
     let topic = match resource {
-        ConfigResource::Topic(name) => name,
-        ConfigResource::ClusterDefault => "",
+        ConfigResource::Topic(name) => Some(name.as_str()),
+        ConfigResource::ClusterDefault => None,
         _ => return Ok(()),
     };
     let is_relevant = |record: &MetadataRecord| match record {
@@ -77,33 +70,60 @@ pub(super) fn check_changes(
     }
     let mut changed = image.clone();
     changed.apply_records(image.offset(), changes);
-    SETTINGS.into_iter().try_for_each(|name| {
-        let [before, after] = [image, &changed]
-            .map(|image| image.effective_topic_value(topic, name).unwrap_or_default());
+    // No topic has the empty name, so it gets the defaults.
+    let subject = topic.unwrap_or_default();
+    let checked = SETTINGS.into_iter().try_for_each(|name| {
+        let [before, after] = [image, &changed].map(|image| {
+            image
+                .effective_topic_value(subject, name)
+                .unwrap_or_default()
+        });
         match strength(&after) < strength(&before) {
-            true => check(&changed, topic, name, &after),
+            true => check(&changed, name, &after),
             false => Ok(()),
         }
-    })
+    });
+    unless_exempt(&changed, topic, checked)
 }
 
-fn check(image: &MetadataImage, topic: &str, name: &str, value: &str) -> Result<(), Refusal> {
+fn check_replica_count(image: &MetadataImage, replicas: usize) -> Result<(), String> {
+    let replicas = replicas.to_string();
+    check(image, REPLICAS, &replicas)?;
+    // `min.insync.replicas` counts only up to the number of replicas.
+    check(image, MIN_ISR, &replicas).map_err(|why| format!("with {replicas} replica(s), {why}"))
+}
+
+/// Compares a value with its floor, whichever topic it is for.
+fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
     let key = format!("{PREFIX}{name}");
-    let Some(floor) = image
-        .cluster_value(&key)
-        .filter(|floor| strength(value) < strength(floor))
-    else {
+    match image.cluster_value(&key) {
+        Some(floor) if strength(value) < strength(&floor) => Err(format!(
+            "{name}={value} is below this cluster's {key}={floor}"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Turns a failed check into a refusal, unless `topic` has no floor. `None` stands for the
+/// defaults. Any topic may inherit those, so they have no floor only if every name is exempt.
+fn unless_exempt(
+    image: &MetadataImage,
+    topic: Option<&str>,
+    checked: Result<(), String>,
+) -> Result<(), Refusal> {
+    let Err(why) = checked else {
         return Ok(());
     };
-    let exempt = image.cluster_value(EXEMPT).unwrap_or_default();
-    if is_internal_topic(topic)
-        || Patterns(items(&exempt).map(str::to_owned).collect()).matches(topic)
-    {
-        return Ok(());
-    }
-    let message = format!(
-        "{name}={value} is below this cluster's {key}={floor}; ask for more, or have the topic added to {EXEMPT}"
-    );
+    let exempt = Patterns::from_list(&image.cluster_value(EXEMPT).unwrap_or_default());
+    let message = match topic {
+        Some(topic) if is_internal_topic(topic) || exempt.matches(topic) => return Ok(()),
+        None if exempt.matches_all_with("") => return Ok(()),
+        Some(_) => format!("{why}; ask for more, or have the topic added to {EXEMPT}"),
+        None => format!(
+            "{why}, and topics that are not in {EXEMPT} would inherit it; set it on the exempt \
+             topics instead"
+        ),
+    };
     Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 

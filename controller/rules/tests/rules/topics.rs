@@ -701,6 +701,31 @@ fn what_became_of_topics_between_two_images() {
 }
 
 #[test]
+fn a_default_below_the_floor_needs_every_topic_to_be_exempt() {
+    use ErrorCode::{None as Fine, PolicyViolation as Refused};
+    for (exempt, expected) in [
+        ("*,!prod-*", Refused),
+        ("!*-eu,*", Refused),
+        ("*,!prod-ledger", Refused),
+        ("tmp-*", Refused),
+        ("*", Fine),
+    ] {
+        for (name, strong, weak) in [
+            ("acks.durability", "flushed", "page.cache"),
+            ("min.insync.replicas", "2", "1"),
+        ] {
+            let mut world = World::with_brokers(3);
+            let mut set =
+                |name: &str, value| world.set(ConfigResource::ClusterDefault, name, Some(value));
+            assert!(set(name, strong).is_ok());
+            assert!(set(&format!("topic.floor.{name}"), strong).is_ok());
+            assert!(set("topic.floor.exempt", exempt).is_ok());
+            assert_eq!(set(name, weak).code(), expected, "{exempt}: {name}");
+        }
+    }
+}
+
+#[test]
 fn the_floor_refuses_only_what_a_request_makes_weaker() {
     use ErrorCode::{None as Fine, PolicyViolation as Refused};
     let mut world = World::with_brokers(3);
