@@ -113,7 +113,7 @@ impl TransactionVersion {
     /// Returns the highest version of `api` that a client may use with this transaction version.
     pub(crate) fn newest(self, api: ApiKey) -> i16 {
         match (self, api) {
-            // Versions of AddPartitionsToTxn above 3 are only for requests between brokers.
+            // In Kafka, versions of AddPartitionsToTxn above 3 need a broker's permissions.
             (_, ApiKey::AddPartitionsToTxn) => 3,
             (Self::One, ApiKey::Produce) => 11,
             (Self::One, ApiKey::EndTxn | ApiKey::TxnOffsetCommit) => 4,

@@ -460,15 +460,62 @@ async fn no_acl_lets_a_client_act_as_a_node() {
         let cx = fixture.user("mallory", &grants).await;
         let fetch = Sample::new(&testing::follower_fetch(0), 15);
         assert_eq!(denials(&cx, fetch).await, [TopicAuthorizationFailed]);
-        let add = m::add_partitions_to_txn::AddPartitionsToTxnRequest::default();
-        assert_eq!(
-            denials(&cx, Sample::new(&add, 4)).await,
-            [ClusterAuthorizationFailed]
-        );
+        for version in 3..=5 {
+            let add = add_partitions("__consumer_offsets", false, version);
+            assert_eq!(denials(&cx, add).await, [TopicAuthorizationFailed]);
+        }
         assert_eq!(
             fixture.audited(ApiKey::Fetch, audit::Outcome::Denied).len(),
             1
         );
+    }
+}
+
+/// An AddPartitionsToTxn request for the first partition of `topic`.
+fn add_partitions(topic: &str, verify_only: bool, version: i16) -> Sample {
+    use m::add_partitions_to_txn::{
+        AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+    };
+    let topics = vec![AddPartitionsToTxnTopic {
+        name: topic.to_owned(),
+        partitions: vec![0],
+    }];
+    let request = AddPartitionsToTxnRequest {
+        transactions: vec![AddPartitionsToTxnTransaction {
+            transactional_id: TRANSACTION.name.to_owned(),
+            verify_only,
+            topics: topics.clone(),
+            ..Default::default()
+        }],
+        v3_and_below_transactional_id: TRANSACTION.name.to_owned(),
+        v3_and_below_topics: topics,
+        ..Default::default()
+    };
+    Sample::new(&request, version)
+}
+
+#[tokio::test]
+async fn adding_partitions_needs_the_same_permissions_in_every_version() {
+    let fixture = Fixture::new(ENFORCE).await;
+    let _stop = fixture.coordinate().await;
+    for (user, grants, expected) in [
+        (
+            "alice",
+            [(Operation::All, CLUSTER), (Write, TOPIC)],
+            Some(TransactionalIdAuthorizationFailed),
+        ),
+        (
+            "bob",
+            [(Operation::All, CLUSTER), (Write, TRANSACTION)],
+            Some(TopicAuthorizationFailed),
+        ),
+        ("carol", [(Write, TRANSACTION), (Write, TOPIC)], None),
+    ] {
+        let cx = fixture.user(user, &grants).await;
+        for (version, verify_only) in [(3, false), (4, false), (5, false), (5, true)] {
+            let errors = denials(&cx, add_partitions("orders", verify_only, version)).await;
+            assert_eq!(errors, Vec::from_iter(expected), "{user} v{version}");
+        }
     }
 }
 

@@ -1,9 +1,12 @@
 //! AddPartitionsToTxn (API 24): adds partitions to a transaction before the producer writes to
-//! them. Up to version 3, producers send this request. From version 4, partition leaders send it on
-//! behalf of producers, either to add a partition or only to verify that it was added (KIP-890).
+//! them. From version 4, a request can hold several transactions, and can only verify that
+//! partitions were added. Partition leaders send it for producers (KIP-890), and so do some clients.
+//!
+//! Invariant: a client needs the same permissions in every version, and its request has the same
+//! effect.
 
-use futures_util::future::join_all;
 use kuorum_coordinator::transaction::{Add, Partitions, Producer, Request};
+use kuorum_metadata::image::is_internal_topic;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -19,8 +22,8 @@ use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode, each, sa
 
 /// From this version on clients know PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 2;
-/// From this version on, only brokers send the request.
-const BROKERS_ONLY_SINCE: i16 = 4;
+/// From this version on, a request has a list of transactions.
+const BATCHES_SINCE: i16 = 4;
 
 /// Adds partitions to a transaction, or verifies that they were added.
 pub async fn add_partitions_to_txn(
@@ -28,10 +31,17 @@ pub async fn add_partitions_to_txn(
     request: AddPartitionsToTxnRequest,
     version: i16,
 ) -> AddPartitionsToTxnResponse {
-    if version < BROKERS_ONLY_SINCE {
-        let verdicts = for_client(cx, &request).await;
+    if version < BATCHES_SINCE {
+        let only = AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            verify_only: false,
+            topics: request.v3_and_below_topics,
+        };
+        let verdicts = decide(cx, &only, false).await;
         let mut topics = results(verdicts, version >= PRODUCER_FENCED_SINCE);
-        let requested = request.v3_and_below_topics.into_iter();
+        let requested = only.topics.into_iter();
         let empty = requested.filter(|topic| topic.partitions.is_empty());
         topics.extend(empty.map(|topic| AddPartitionsToTxnTopicResult {
             name: topic.name,
@@ -42,65 +52,54 @@ pub async fn add_partitions_to_txn(
             ..AddPartitionsToTxnResponse::default()
         };
     }
-    if let Err(error) = cx.authorize_node() {
-        return AddPartitionsToTxnResponse {
-            error_code: error.code(),
-            ..AddPartitionsToTxnResponse::default()
-        };
+    let mut response = AddPartitionsToTxnResponse::default();
+    // One at a time, so that a request cannot start an unbounded number of writes. Leaders and
+    // stock clients send only one.
+    for asked in request.transactions {
+        let verdicts = decide(cx, &asked, cx.is_node).await;
+        response
+            .results_by_transaction
+            .push(AddPartitionsToTxnResult {
+                transactional_id: asked.transactional_id,
+                topic_results: results(verdicts, true),
+            });
     }
-    let transactions = request.transactions.into_iter();
-    let all = transactions.map(|transaction| for_leader(cx, transaction));
-    AddPartitionsToTxnResponse {
-        results_by_transaction: join_all(all).await,
-        ..AddPartitionsToTxnResponse::default()
-    }
+    response
 }
 
-async fn for_client(cx: &Context, request: &AddPartitionsToTxnRequest) -> Verdicts {
-    let id = &request.v3_and_below_transactional_id;
-    let partitions = partitions_of(&request.v3_and_below_topics);
-    let transaction = match cx.transaction(Operation::Write, id) {
+/// Handles one transaction of a request. `is_leader` says that a partition's leader has sent it.
+async fn decide(cx: &Context, asked: &AddPartitionsToTxnTransaction, is_leader: bool) -> Verdicts {
+    let partitions = partitions_of(&asked.topics);
+    let transaction = match cx.transaction(Operation::Write, &asked.transactional_id) {
         Ok(transaction) => transaction,
         Err(error) => return same_for_all(&partitions, Err(error)),
     };
-    if let Some(refused) = refused(cx, &partitions) {
+    if let Some(refused) = refused(cx, &partitions, is_leader) {
         return refused;
     }
-    let add = Request::Add(Add {
-        producer: Producer {
-            id: ProducerId(request.v3_and_below_producer_id),
-            epoch: ProducerEpoch(request.v3_and_below_producer_epoch),
-        },
-        partitions: partitions.clone(),
-        version: 0,
-    });
-    let added = transaction.request(add).await;
-    same_for_all(&partitions, added.map(drop))
-}
-
-async fn for_leader(cx: &Context, of: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult {
-    let partitions = partitions_of(&of.topics);
     let producer = Producer {
-        id: ProducerId(of.producer_id),
-        epoch: ProducerEpoch(of.producer_epoch),
+        id: ProducerId(asked.producer_id),
+        epoch: ProducerEpoch(asked.producer_epoch),
     };
-    let mode = match of.verify_only {
-        true => VerifyMode::Verify,
-        false => VerifyMode::Add,
+    let mode = match (asked.verify_only, is_leader) {
+        (true, false) if asked.transactional_id.is_empty() => {
+            return same_for_all(&partitions, Err(ErrorCode::InvalidRequest));
+        }
+        (true, _) => VerifyMode::Verify,
+        (false, true) => VerifyMode::Add,
+        // A leader adds partitions only for producers whose epoch rises with each transaction. A
+        // client that adds them itself uses the older protocol, whatever its request's version.
+        (false, false) => {
+            let add = Request::Add(Add {
+                producer,
+                partitions: partitions.clone(),
+                version: 0,
+            });
+            let added = transaction.request(add).await;
+            return same_for_all(&partitions, added.map(drop));
+        }
     };
-    let id = of.transactional_id;
-    let verdicts = match (
-        cx.transaction(Operation::Write, &id),
-        refused(cx, &partitions),
-    ) {
-        (Err(error), _) => same_for_all(&partitions, Err(error)),
-        (_, Some(refused)) => refused,
-        (Ok(transaction), None) => transaction.verify_here(producer, partitions, mode).await,
-    };
-    AddPartitionsToTxnResult {
-        transactional_id: id,
-        topic_results: results(verdicts, true),
-    }
+    transaction.verify_here(producer, partitions, mode).await
 }
 
 fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
@@ -114,9 +113,13 @@ fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
 
 /// Returns an error for each partition if the request must be refused. If any partition cannot be
 /// added, the whole request is refused.
-fn refused(cx: &Context, partitions: &Partitions) -> Option<Verdicts> {
+fn refused(cx: &Context, partitions: &Partitions, is_leader: bool) -> Option<Verdicts> {
     let image = cx.metadata.image();
     let check = |topic: &str, index: PartitionIndex| {
+        // A client adds a group's partition with AddOffsetsToTxn, which needs Read on the group.
+        if is_internal_topic(topic) && !is_leader {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
         cx.authorize(Operation::Write, Resource::topic(topic))
             .and_then(|_| {
                 let known = image

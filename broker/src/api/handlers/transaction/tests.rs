@@ -9,7 +9,7 @@ mod routine;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_coordinator::transaction::Producer;
+use kuorum_coordinator::transaction::{Producer, RAISES_EPOCHS};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::message::RequestMessage;
 use kuorum_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
@@ -192,7 +192,7 @@ async fn a_producer_gets_an_id_and_its_successor_the_next_epoch() {
 }
 
 #[tokio::test]
-async fn only_brokers_may_add_and_verify_partitions_in_batches() {
+async fn a_leader_adds_and_verifies_partitions() {
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     let partitions = || [("orders".to_owned(), [0].into())].into();
@@ -206,25 +206,38 @@ async fn only_brokers_may_add_and_verify_partitions_in_batches() {
         let verdicts = verifier.ask(ID, me, partitions(), mode).await;
         assert_eq!(verdicts, [(place.clone(), verdict)].into(), "{mode:?}");
     }
-    let request = AddPartitionsToTxnRequest {
-        transactions: vec![AddPartitionsToTxnTransaction {
+}
+
+#[tokio::test]
+async fn only_a_leader_starts_a_transaction_that_raises_the_epoch() {
+    for (is_leader, version, protocol) in [(false, 4, 0), (false, 5, 0), (true, 5, RAISES_EPOCHS)] {
+        let fixture = Fixture::open().await;
+        let me = fixture.producer().await;
+        let cx = match is_leader {
+            true => fixture.broker.internal(),
+            false => fixture.broker.client(),
+        };
+        let transactions = [true, false, true].map(|verify_only| AddPartitionsToTxnTransaction {
             transactional_id: ID.to_owned(),
             producer_id: me.id.0,
             producer_epoch: me.epoch.0,
-            verify_only: true,
+            verify_only,
             topics: orders(&[0]),
-        }],
-        ..AddPartitionsToTxnRequest::default()
-    };
-    let broker = add_partitions_to_txn(&fixture.broker.internal(), request.clone(), 5).await;
-    let of_topic = &broker.results_by_transaction[0].topic_results[0];
-    assert_eq!(of_topic.results_by_partition[0].partition_error_code, 0);
-    let client = add_partitions_to_txn(&fixture.broker.client(), request, 5).await;
-    let refused = ErrorCode::ClusterAuthorizationFailed.code();
-    assert_eq!(
-        (client.error_code, client.results_by_transaction),
-        (refused, vec![])
-    );
+        });
+        let request = AddPartitionsToTxnRequest {
+            transactions: transactions.into(),
+            ..AddPartitionsToTxnRequest::default()
+        };
+        let response = add_partitions_to_txn(&cx, request, version).await;
+        let errors: Vec<i16> = (response.results_by_transaction.iter())
+            .map(|result| result.topic_results[0].results_by_partition[0].partition_error_code)
+            .collect();
+        assert_eq!(errors, [ErrorCode::TransactionAbortable.code(), 0, 0]);
+        let transactions = &fixture.broker.services.transactions;
+        let stored = transactions.act(ID, |shard, _, _| shard.get(ID).map(|known| known.version));
+        assert_eq!(stored, Ok(Some(protocol)), "{is_leader} v{version}");
+        assert_eq!(fixture.end(me, true, 4).await.0, 0);
+    }
 }
 
 #[tokio::test]
