@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use super::leaders::{self, Endpoints, NotServed};
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
+use crate::api::pending_writes;
 use crate::api::refused_batches::SequencedBatch;
 use crate::api::reply::Reply;
 use crate::metrics::slow_writes::WriteTimes;
@@ -61,7 +62,11 @@ pub async fn produce(
     let (began, mut verification) = (Instant::now(), Duration::ZERO);
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
-    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let timeout = match request.timeout_ms {
+        // Kafka acknowledges a write to a single replica without any wait, but here it is flushed.
+        ..=0 => pending_writes::MAX_WAIT,
+        ms => Duration::from_millis(ms.unsigned_abs().into()),
+    };
     let received = cx.clock.now().monotonic;
     let options = AppendOptions {
         acks,

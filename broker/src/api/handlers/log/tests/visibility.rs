@@ -21,10 +21,10 @@ async fn latest(cx: &Context) -> i64 {
 #[tokio::test]
 async fn an_acknowledged_record_is_visible_on_every_connection() {
     let broker = TestBroker::with(&[Topic::default()]).await;
-    for offset in 0..20 {
+    for (offset, acks) in (0..20).zip([1, -1].into_iter().cycle()) {
         let request = ProduceRequest {
             timeout_ms: 0,
-            ..produce_request("orders", 0, 1, batch(&["x"]))
+            ..produce_request("orders", 0, acks, batch(&["x"]))
         };
         let response = only(settle(produce(&broker.client(), request, PRODUCE).await).await);
         assert_eq!((response.error_code, response.base_offset), (0, offset));
