@@ -12,7 +12,7 @@ mod routes;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -47,6 +47,7 @@ use auth::permission::Permission::{
 use auth::permission::Route;
 pub use auth::security::Security;
 use auth::{guard, login, permission, read_only, remote_users, session};
+use http::extract::BodyLimit;
 use http::problem::{ApiError, ProblemCode};
 pub use http::web_page::{PageFile, WebPage};
 use http::{context, ignored_input, openapi, relay, web_page};
@@ -115,7 +116,6 @@ pub fn router(admin: Admin, page: &'static WebPage) -> Router {
         .route("/readyz", get(probes::readyz))
         .route("/metrics", get(metrics::metrics).route_layer(check_metrics))
         .fallback(unknown_path)
-        .layer(DefaultBodyLimit::max(BODY_BYTES))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
             read_only::check,
@@ -146,7 +146,6 @@ pub fn relayed(admin: Admin) -> Router {
         .route(audit::OWN_PATH, get(audit::own))
         .route(remote_users::PATH, get(remote_users::serve))
         .fallback(unknown_path)
-        .layer(DefaultBodyLimit::max(BODY_BYTES))
         .layer(middleware::from_fn(login::forwarded))
         .layer(middleware::from_fn(deadline))
         .layer(middleware::from_fn_with_state(
@@ -187,7 +186,7 @@ macro_rules! paths {
                 let body_bytes = if route.permission == Public { PUBLIC_BODY_BYTES } else { BODY_BYTES };
                 let lacks_dry_run = matches!(route.effect, Changes(_));
                 $method($module::$handler)
-                    .route_layer(DefaultBodyLimit::max(body_bytes))
+                    .route_layer(axum::Extension(BodyLimit(body_bytes)))
                     .route_layer(middleware::from_fn_with_state(lacks_dry_run, ignored_input::reject))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), changes::record))

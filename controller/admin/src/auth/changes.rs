@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::login::Caller;
 use super::permission::Route;
-use crate::http::extract::{Path, read_bytes};
+use crate::http::extract::{Path, body_text, read_bytes};
 use crate::{Admin, ROUTES};
 use objects::Exchange;
 
@@ -94,7 +94,8 @@ struct Change {
 
 impl Change {
     async fn read(route: &Route, head: &mut Parts, body: &[u8]) -> Option<Self> {
-        let mut input = Value::Object(serde_json::from_slice(body).unwrap_or_default());
+        let text = body_text(body).unwrap_or_default();
+        let mut input = Value::Object(serde_json::from_str(text).unwrap_or_default());
         let (describe, dry_run) = match route.effect {
             Effect::NoChange => return None,
             Effect::Changes(describe) => (describe, false),

@@ -5,15 +5,17 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use axum::body::Bytes;
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
+use kuorum_protocol::text;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_path_to_error::Segment;
 
 use super::problem::{ApiError, ProblemCode};
+use crate::BODY_BYTES;
 
 /// Extracts a JSON body, rejecting invalid input with a problem response.
 pub(crate) struct Body<T>(pub(crate) T);
@@ -54,15 +56,31 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
+/// A request extension with the largest body of its route, in place of [`BODY_BYTES`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodyLimit(pub(crate) usize);
+
 /// Reads a request's body, up to the size limit.
-pub(crate) async fn read_bytes(request: Request) -> Result<Bytes, ApiError> {
+pub(crate) async fn read_bytes(mut request: Request) -> Result<Bytes, ApiError> {
+    let own = request.extensions().get::<BodyLimit>();
+    let limit = own.map_or(BODY_BYTES, |limit| limit.0);
+    DefaultBodyLimit::max(limit).apply(&mut request);
     let body = Bytes::from_request(request, &()).await;
-    body.map_err(|rejection| {
-        let code = match rejection.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => ProblemCode::BodyTooLarge,
-            _ => ProblemCode::InvalidBody,
-        };
-        ApiError::new(code, rejection.body_text())
+    body.map_err(|rejection| match rejection.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            let detail = format!("the body is larger than the limit of {limit} bytes");
+            ApiError::new(ProblemCode::BodyTooLarge, detail)
+        }
+        _ => ApiError::new(ProblemCode::InvalidBody, rejection.body_text()),
+    })
+}
+
+/// Returns a body without its byte order mark. Everything that parses a body starts here, so that
+/// the audit log and the checks see the same fields as the handler.
+pub(crate) fn body_text(body: &[u8]) -> Result<&str, ApiError> {
+    text::read(body).map_err(|error| {
+        let detail = format!("the body cannot be read: {error}");
+        ApiError::new(ProblemCode::InvalidBody, detail)
     })
 }
 
@@ -75,7 +93,7 @@ fn is_json(headers: &HeaderMap) -> bool {
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    let mut json = serde_json::Deserializer::from_slice(body);
+    let mut json = serde_json::Deserializer::from_str(body_text(body)?);
     let refuse = |error: &serde_json::Error, pointer: Option<String>| {
         let message = error.to_string();
         let (between, message) = match wrong_kind(&message) {
@@ -277,6 +295,49 @@ mod tests {
             ("[]", "the body must be a JSON object, not a list"),
         ] {
             let refused = read::<ResetOffsets>(body.as_bytes()).expect_err(body);
+            assert_eq!(refused.detail(), expected);
+        }
+    }
+
+    #[test]
+    fn a_body_is_read_as_it_was_saved_or_its_encoding_is_named() {
+        let json = r#"{"name": "größe"}"#;
+        let marked = format!("\u{feff}{json}\r\n");
+        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            text.encode_utf16().flat_map(bytes).collect()
+        };
+        let created: CreateTopic = read(marked.as_bytes()).expect("a mark is skipped");
+        assert_eq!(created.name, "größe");
+        for (body, cause) in [
+            (utf16(&marked, u16::to_le_bytes), "is in UTF-16LE"),
+            (utf16(&marked, u16::to_be_bytes), "is in UTF-16BE"),
+            (
+                utf16(r#"{"name": "a"}"#, u16::to_le_bytes),
+                "is in UTF-16LE",
+            ),
+            (
+                b"{\n\"name\": \"f\xfcr\"}".to_vec(),
+                "line 2 is not in UTF-8",
+            ),
+        ] {
+            let refused = read::<CreateTopic>(&body).expect_err(cause);
+            assert!(refused.detail().contains(cause), "{}", refused.detail());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_too_large_is_refused_with_its_limit() {
+        for (own, limit) in [(None, BODY_BYTES), (Some(BodyLimit(100)), 100)] {
+            let request = |bytes: usize| {
+                let mut request = Request::new(vec![b' '; bytes].into());
+                if let Some(own) = own {
+                    request.extensions_mut().insert(own);
+                }
+                request
+            };
+            assert!(read_bytes(request(limit)).await.is_ok());
+            let refused = read_bytes(request(limit + 1)).await.expect_err("too large");
+            let expected = format!("the body is larger than the limit of {limit} bytes");
             assert_eq!(refused.detail(), expected);
         }
     }

@@ -7,7 +7,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use serde_json::Value;
 
-use super::extract::read_bytes;
+use super::extract::{body_text, read_bytes};
 use super::problem::{ApiError, ProblemCode};
 
 /// Rejects input that the handler would silently ignore, such as query parameters on a POST.
@@ -26,13 +26,20 @@ pub(crate) async fn reject(
     // A handler that takes no body would not notice the field.
     let (head, body) = request.into_parts();
     let body = read_bytes(Request::from_parts(head.clone(), body)).await?;
-    let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
-    if !matches!(fields["dry_run"], Value::Null | Value::Bool(false)) {
+    if asks_for_dry_run(body_text(&body)?) {
         let detail = "this request has no dry run; nothing was changed";
         let refusal = ApiError::new(ProblemCode::InvalidBody, detail);
         return Err(refusal.field("/dry_run", detail));
     }
     Ok(next.run(Request::from_parts(head, body.into())).await)
+}
+
+/// A body that is not JSON counts if it has the word, because shells often remove the quotes.
+fn asks_for_dry_run(body: &str) -> bool {
+    match serde_json::from_str::<Value>(body) {
+        Ok(fields) => !matches!(fields["dry_run"], Value::Null | Value::Bool(false)),
+        Err(_) => body.contains("dry_run"),
+    }
 }
 
 fn ignored(request: &Request) -> Option<ApiError> {
@@ -63,6 +70,22 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
+
+    #[test]
+    fn a_dry_run_is_noticed_however_it_was_written() {
+        for (body, expected) in [
+            (r#"{"dry_run": true}"#, true),
+            ("\u{feff}{\"dry_run\": true}\r\n", true),
+            (r#"{"dry_run": true,}"#, true),
+            ("'{dry_run:true}'", true),
+            (r#"{"dry_run": false}"#, false),
+            (r#"{"name": "dry_run"}"#, false),
+            ("\n", false),
+        ] {
+            let text = body_text(body.as_bytes()).expect(body);
+            assert_eq!(asks_for_dry_run(text), expected, "{body}");
+        }
+    }
 
     #[test]
     fn what_would_be_ignored_is_refused() {

@@ -23,10 +23,11 @@ use kuorum_transport::http::client;
 use tokio::time::timeout;
 
 use super::context::RequestContext;
-use super::problem::{ApiError, ProblemCode};
+use super::extract::read_bytes;
+use super::problem::ApiError;
+use crate::Admin;
 use crate::auth::changes;
 use crate::auth::login::Caller;
-use crate::{Admin, BODY_BYTES};
 
 const EVENTS_PATH: &str = "/api/v1/events";
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
@@ -88,9 +89,9 @@ pub(crate) async fn to_active(
     let (request, why) = match next_hop(&admin, is_relayed).await {
         Some(hop) if !hops => {
             let (parts, body) = request.into_parts();
-            let Ok(bytes) = axum::body::to_bytes(body, BODY_BYTES).await else {
-                let detail = format!("the body is larger than {BODY_BYTES} bytes");
-                return ApiError::new(ProblemCode::BodyTooLarge, detail).into_response();
+            let bytes = match read_bytes(Request::new(body)).await {
+                Ok(bytes) => bytes,
+                Err(error) => return error.into_response(),
             };
             let failure = match forward(&admin, &hop, &parts, bytes.clone()).await {
                 Ok(response) => return response,
