@@ -2,16 +2,17 @@
 //!
 //! Invariant: `plan` changes nothing, and its JSON output is valid input for `run --file`.
 
+mod plan;
+
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use kuorum_admin_api::{
     PartitionAssignment, Reassignment, ReassignmentPage, ReassignmentReport, ReassignmentRequest,
 };
-use kuorum_protocol::text;
 use reqwest::Method;
-use serde::Deserialize;
 
+use self::plan::Plan;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
@@ -52,9 +53,13 @@ pub(crate) struct Run {
     /// The brokers to place all replicas on
     #[arg(long, value_delimiter = ',', requires = "topics")]
     brokers: Vec<i32>,
-    /// A JSON plan file, from `plan -o json` or in the format of kafka-reassign-partitions
+    /// A plan file: the output of `plan -o json`, or a plan or the output of
+    /// kafka-reassign-partitions
     #[arg(long)]
     file: Option<PathBuf>,
+    /// Run a plan file that names log directories, and let the brokers choose them
+    #[arg(long, requires = "file")]
+    ignore_log_dirs: bool,
     /// One partition and its replicas, the preferred leader first: payments:0=4,5,6; may be
     /// repeated
     #[arg(long, value_parser = assignment, conflicts_with = "file")]
@@ -82,28 +87,6 @@ pub(crate) struct Cancel {
     /// All ongoing reassignments
     #[arg(long)]
     all: bool,
-}
-
-/// A reassignment plan file. Kafka's `version` and `log_dirs` fields are ignored.
-#[derive(Debug, Deserialize)]
-struct Plan {
-    #[serde(alias = "items")]
-    partitions: Vec<PlanItem>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PlanItem {
-    topic: String,
-    partition: i32,
-    replicas: Vec<i32>,
-}
-
-impl Plan {
-    /// Parses the contents of a plan file.
-    fn read(file: &[u8]) -> Result<Self, String> {
-        let text = text::read(file).map_err(|error| error.to_string())?;
-        serde_json::from_str(text).map_err(|error| error.to_string())
-    }
 }
 
 impl Reassignments {
@@ -134,21 +117,19 @@ impl Reassignments {
 
 impl Run {
     fn request(self) -> Result<ReassignmentRequest, Failure> {
-        let partitions = match &self.file {
+        let (partitions, throttle) = match &self.file {
             Some(path) => {
                 let plan = std::fs::read(path)
                     .map_err(|error| error.to_string())
-                    .and_then(|file| Plan::read(&file));
+                    .and_then(|file| Plan::read(&file, self.ignore_log_dirs));
                 let plan = plan
                     .map_err(|why| Failure::usage(format!("--file {}: {why}", path.display())))?;
-                let items = plan.partitions.into_iter().map(|item| PartitionAssignment {
-                    topic: item.topic,
-                    partition: item.partition,
-                    replicas: item.replicas,
-                });
-                items.collect()
+                for text in &plan.notes {
+                    note(text);
+                }
+                (plan.partitions, self.throttle.or(plan.throttle))
             }
-            None => self.partition,
+            None => (self.partition, self.throttle),
         };
         let planned = !self.topics.is_empty();
         Ok(ReassignmentRequest {
@@ -156,7 +137,7 @@ impl Run {
             topics: planned.then_some(self.topics),
             brokers: planned.then_some(self.brokers),
             replication_factor: None,
-            throttle: self.throttle,
+            throttle,
             allow_replication_factor_change: self.allow_replication_factor_change,
             dry_run: self.dry_run,
         })
@@ -395,23 +376,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_read_however_it_was_saved() {
-        let plan = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[4,5]}]}"#;
-        let utf16: Vec<u8> = plan.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (file, expected) in [
-            (plan.into(), Ok(1)),
-            (format!("\u{feff}{plan}\r\n\r\n").into_bytes(), Ok(1)),
-            (utf16, Err("UTF-16LE")),
-        ] {
-            match (Plan::read(&file), expected) {
-                (Ok(plan), Ok(count)) => assert_eq!(plan.partitions.len(), count),
-                (Err(why), Err(words)) => assert!(why.contains(words), "{why}"),
-                (found, _) => panic!("{file:?}: {found:?}"),
-            }
-        }
-    }
-
-    #[test]
     fn partitions_on_the_command_line() {
         let parsed = assignment("bank-transfers:3=4,5,6").expect("it is well formed");
         assert_eq!(
@@ -481,17 +445,6 @@ mod tests {
                 dry_run: false,
             };
             assert_eq!(summary(&report), expected);
-        }
-    }
-
-    #[test]
-    fn plans_of_ours_and_of_kafka() {
-        let kafka = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[4],"log_dirs":["any"]}]}"#;
-        let ours = r#"{"items":[{"topic":"t","partition":0,"before":[1],"replicas":[4],"adding":[4],"removing":[1]}],
-                       "throttle":null,"dry_run":true}"#;
-        for text in [kafka, ours] {
-            let plan: Plan = serde_json::from_str(text).expect("a plan");
-            assert_eq!(plan.partitions[0].replicas, [4], "{text}");
         }
     }
 }

@@ -1,0 +1,204 @@
+//! Reads the plan file of `kuorum reassignments run --file`.
+//!
+//! Invariant: what a file asks for is done or refused. A field that is not understood is named.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_admin_api::PartitionAssignment;
+use kuorum_protocol::text;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+/// The titles that `kafka-reassign-partitions` prints above plans, the preferred one first.
+/// `--generate` prints both. `--execute` prints only the second, above the plan for a rollback.
+const TITLES: [&str; 2] = [
+    "Proposed partition reassignment configuration",
+    "Current partition replica assignment",
+];
+/// The entry of `log_dirs` that leaves the choice to the broker.
+const ANY_LOG_DIR: &str = "any";
+/// The fields of `plan -o json` that only describe the plan.
+const DESCRIPTIONS: [&str; 5] = ["adding", "before", "dry_run", "removing", "under_way"];
+
+/// What a plan file asks for.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub partitions: Vec<PartitionAssignment>,
+    pub throttle: Option<i64>,
+    /// What the user should know about how the file was read.
+    pub notes: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(expecting = "an object with a list of partitions")]
+struct Document {
+    version: Option<i64>,
+    #[serde(alias = "items")]
+    partitions: Vec<Item>,
+    throttle: Option<i64>,
+    #[serde(flatten)]
+    others: BTreeMap<String, IgnoredAny>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(expecting = "an object with a topic, a partition and replicas")]
+struct Item {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    log_dirs: Option<Vec<String>>,
+    #[serde(flatten)]
+    others: BTreeMap<String, IgnoredAny>,
+}
+
+impl Plan {
+    /// Parses the contents of a plan file.
+    pub(super) fn read(file: &[u8], ignore_log_dirs: bool) -> Result<Self, String> {
+        let text = text::read(file).map_err(|error| error.to_string())?;
+        let (document, title) = parse(text)?;
+        if let Some(version) = document.version.filter(|version| *version != 1) {
+            return Err(format!("the plan has version {version}; only 1 is known"));
+        }
+        if !ignore_log_dirs {
+            document.partitions.iter().try_for_each(check_log_dirs)?;
+        }
+        let mut notes =
+            Vec::from_iter(title.map(|title| format!("using the plan under {title:?}")));
+        let unknown = document.unknown_fields();
+        if !unknown.is_empty() {
+            let names = Vec::from_iter(unknown).join(", ");
+            notes.push(format!("these fields of the plan have no effect: {names}"));
+        }
+        let items = document.partitions.into_iter();
+        let partitions = items.map(|item| PartitionAssignment {
+            topic: item.topic,
+            partition: item.partition,
+            replicas: item.replicas,
+        });
+        Ok(Self {
+            partitions: partitions.collect(),
+            throttle: document.throttle,
+            notes,
+        })
+    }
+}
+
+impl Document {
+    fn unknown_fields(&self) -> BTreeSet<&str> {
+        let of_items = self.partitions.iter().flat_map(|item| item.others.keys());
+        let names = self.others.keys().chain(of_items).map(String::as_str);
+        names.filter(|name| !DESCRIPTIONS.contains(name)).collect()
+    }
+}
+
+/// Returns the plan in `text`, and the title above it if there is one.
+fn parse(text: &str) -> Result<(Document, Option<&'static str>), String> {
+    let several = || "it has several plans; keep only the one to run".to_owned();
+    let titled = TITLES.into_iter().find_map(|title| {
+        let (before, after) = text.split_once(title)?;
+        // The empty lines keep the line numbers in errors right.
+        Some((title, "\n".repeat(before.matches('\n').count()) + after))
+    });
+    let (title, json) = match &titled {
+        Some((title, json)) => (Some(*title), json.as_str()),
+        None => (None, text),
+    };
+    let mut documents = serde_json::Deserializer::from_str(json).into_iter::<Document>();
+    let document = documents.next().ok_or("it has no plan")?;
+    let document = document.map_err(|error| format!("it is not a plan in JSON: {error}"))?;
+    let rest = json[documents.byte_offset()..].trim();
+    match title {
+        _ if rest.contains('{') => Err(several()),
+        None if !rest.is_empty() => Err("it has other text after the plan".to_owned()),
+        // Kafka's tool prints advice after the plan.
+        _ => Ok((document, title)),
+    }
+}
+
+fn check_log_dirs(item: &Item) -> Result<(), String> {
+    let mut directories = item.log_dirs.iter().flatten();
+    match directories.find(|directory| *directory != ANY_LOG_DIR) {
+        None => Ok(()),
+        Some(directory) => Err(format!(
+            "log_dirs of {}-{} names {directory}, but this command does not choose directories, \
+             and a replica cannot move within its broker. Write \"{ANY_LOG_DIR}\" or pass \
+             --ignore-log-dirs; kafka-reassign-partitions can choose a new replica's directory",
+            item.topic, item.partition
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a plan in Kafka's format for one replica.
+    fn plan(broker: i32, directory: &str) -> String {
+        format!(
+            r#"{{"version":1,"partitions":[{{"topic":"t","partition":0,"replicas":[{broker}],"log_dirs":["{directory}"]}}]}}"#
+        )
+    }
+
+    fn generated() -> String {
+        let [proposed, current] = TITLES;
+        let (before, after) = (plan(1, "/data/a"), plan(4, "any"));
+        format!("{current}\n{before}\n\n{proposed}\n{after}\n")
+    }
+
+    #[test]
+    fn a_plan_is_read_however_it_was_saved() {
+        let (kafka, [_, current]) = (plan(4, "any"), TITLES);
+        let ours = r#"{"items":[{"topic":"t","partition":0,"before":[1],"replicas":[4],"adding":[4],
+            "removing":[1],"under_way":false}],"throttle":null,"dry_run":true}"#;
+        let executed = format!("{current}\n\n{kafka}\n\nSave this to use as the option\n");
+        for (text, note) in [
+            (kafka.clone(), None),
+            (ours.to_owned(), None),
+            (format!("\u{feff}{kafka}\r\n\r\n"), None),
+            (generated(), Some("under \"Proposed")),
+            (generated().replace('\n', "\r\n"), Some("under \"Proposed")),
+            (
+                format!("[main] WARN {{}}\n{}", generated()),
+                Some("Proposed"),
+            ),
+            (executed, Some("under \"Current")),
+            (
+                kafka.replace("log_dirs", "logDirs"),
+                Some("effect: logDirs"),
+            ),
+        ] {
+            let read = Plan::read(text.as_bytes(), false).expect(&text);
+            assert_eq!(read.partitions[0].replicas, [4], "{text}");
+            assert_eq!(read.notes.len(), usize::from(note.is_some()), "{text}");
+            assert!(read.notes.concat().contains(note.unwrap_or("")), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_would_not_be_done_is_refused() {
+        let kafka = plan(4, "any");
+        let utf16: String = kafka.chars().flat_map(|letter| [letter, '\0']).collect();
+        for (text, cause) in [
+            (plan(4, "/data/b"), "log_dirs of t-0 names /data/b"),
+            (kafka.replace("\"version\":1", "\"version\":2"), "version 2"),
+            (format!("{}\n{kafka}", plan(1, "any")), "several plans"),
+            (generated().repeat(2), "several plans"),
+            (format!("{kafka}]"), "other text"),
+            (generated().replace("[4]", "[4,]"), "at line 5"),
+            (r#"{"topics":[{"topic":"t"}]}"#.to_owned(), "`partitions`"),
+            (TITLES[0].to_owned(), "no plan"),
+            (String::new(), "no plan"),
+            (utf16, "UTF-16LE"),
+        ] {
+            let why = Plan::read(text.as_bytes(), false).expect_err(&text);
+            assert!(why.contains(cause), "{text}: {why}");
+        }
+        assert!(Plan::read(plan(4, "/data/b").as_bytes(), true).is_ok());
+    }
+
+    #[test]
+    fn a_plan_keeps_its_throttle() {
+        let read = Plan::read(br#"{"items":[],"throttle":7,"dry_run":true}"#, false);
+        assert_eq!(read.expect("a plan").throttle, Some(7));
+    }
+}
