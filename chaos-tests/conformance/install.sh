@@ -26,10 +26,10 @@ jars() { # folder list
     fill "$work/$1" "$here/java/$2" mvn -q -B -f "$here/java/$2" dependency:copy-dependencies -DoutputDirectory="$work/$1"
 }
 modules() { # folder list
-    need npm kafkajs
+    need npm "the Node.js clients"
     packages() { cp "$2" "$1/package.json" && (cd "$1" && npm install --silent --no-package-lock --no-fund --no-audit); }
     fill "$work/$1" "$here/node/$2" packages "$work/$1" "$here/node/$2"
-    cp "$here/node/conformance.js" "$work/$1/"
+    cp "$here"/node/*.js "$work/$1/"
 }
 conda_packages() { # folder list purpose
     need micromamba "$3"
@@ -80,6 +80,10 @@ for client in "$@"; do
         older-franz-go) go_program older-franz-go older.mod ;;
         kafkajs) modules node package.json ;;
         older-kafkajs) modules older-node older.json ;;
+        platformatic)
+            modules platformatic platformatic.json
+            printf '%s\n' v22.22.0 "$(node --version)" | sort -CV ||
+                conda_packages nodejs node/nodejs.txt "@platformatic/kafka, unless Node.js is 22.22 or newer" ;;
         *) echo "conformance: no client is called '$client'" >&2; exit 1 ;;
     esac
 done

@@ -20,14 +20,14 @@ set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
-families=(librdkafka kafka-python java franz-go kafkajs rust)
+families=(librdkafka kafka-python java franz-go kafkajs platformatic rust)
 old_versions=(older-{librdkafka,kafka-python,java,franz-go,kafkajs})
 shares=(share-{librdkafka,java,franz-go,stories})
 open=("${old_versions[@]}" tools matrix mixed-group sticky-group consumer-group compaction truncation admin-api)
 secure=("${shares[@]/%/:scram}" logins:scram security-tools:scram connect:connect streams:streams)
 if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
-    secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
+    secure+=({librdkafka,kafka-python,franz-go,kafkajs,platformatic,rust}:scram java:jks)
 else
     open=("${families[@]}" "${shares[@]}" share-tools share-mirror monitoring "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
@@ -121,6 +121,7 @@ for story in $clients; do
         tools) "$here/tools/tools.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
+        platformatic) (cd "$work/platformatic" && PATH="$work/nodejs/bin:$PATH" node platformatic.js) ;;
         rust) "$HARNESS" conformance ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;

@@ -1,45 +1,14 @@
 // kafkajs: produce, in transactions too, administer, and consume in a group: it has no other way to consume.
 const { Kafka, CompressionTypes, logLevel } = require('kafkajs')
+const { check, equal, login, range, run, within } = require('./check')
 
-// The login under test, in librdkafka's names.
-const login = JSON.parse(process.env.CLIENT_SECURITY || 'null')
-const security = login && {
-  ssl: { ca: [require('fs').readFileSync(login['ssl.ca.location'])] },
-  sasl: { mechanism: login['sasl.mechanism'].toLowerCase(), username: login['sasl.username'], password: login['sasl.password'] },
-}
+const security = login && { ssl: login.tls, sasl: { mechanism: login.mechanism.toLowerCase(), ...login.credentials } }
 const kafka = new Kafka({ brokers: process.env.KUORUM_BOOTSTRAP.split(','), ...security, logLevel: logLevel.NOTHING })
 const rf = Number(process.env.RF || 3)
 const topic = `kafkajs-${Date.now()}`
-let passed = 0
-let failed = 0
-
-async function check(name, story) {
-  try {
-    await story()
-    passed++
-    console.log(`  ok    ${name}`)
-  } catch (problem) {
-    failed++
-    console.log(`  FAIL  ${name}: ${problem.stack}`)
-  }
-}
-
-function equal(actual, expected, what) {
-  if (JSON.stringify(actual) !== JSON.stringify(expected)) throw new Error(`${what}: expected ${JSON.stringify(expected)}, got ${JSON.stringify(actual)}`)
-}
-
 const groupId = `${topic}-group`
 const shared = `${topic}-shared`
 const partitions = 4
-const range = (first, count) => Array.from({ length: count }, (_, i) => first + i)
-
-function within(seconds, what, promise) {
-  let timer
-  const late = new Promise((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`not within ${seconds} s: ${what}`)), seconds * 1000)
-  })
-  return Promise.race([promise, late]).finally(() => clearTimeout(timer))
-}
 
 async function writeToAllPartitions(first, count) {
   const producer = kafka.producer()
@@ -178,8 +147,6 @@ async function main() {
     await admin.deleteTopics({ topics: [topic, shared] })
   })
   await admin.disconnect()
-  console.log(`${passed} passed, ${failed} failed`)
-  process.exit(failed ? 1 : 0)
 }
 
-main().catch((problem) => { console.log(problem.stack); process.exit(1) })
+run(main)
