@@ -183,6 +183,9 @@ impl Broker {
             supervisor,
             loggers,
         } = environment;
+        for warning in values.warnings() {
+            tracing::warn!("{warning}");
+        }
         let cluster_id = cluster_id(&disks)?;
         let log_dirs = LogDirs::open(disks, &cluster_id, values.node_id.0)?;
         let sockets = Sockets::bind(&*network, &values).await?;

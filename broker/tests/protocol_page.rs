@@ -112,9 +112,28 @@ gives each reason.
 | ConsumerGroupHeartbeat | A static member may join again under its own member id. |
 | DescribeShareGroupOffsets | The start offset is current. Kafka stores it one acknowledgement late. |
 | DescribeConfigs | Kuorum's own settings are listed too. |
-| AlterConfigs | A default for topics cannot be set for one broker. `num.partitions` can change without a restart. |
+| AddPartitionsToTxn | Clients may send versions 4 and 5, with the permissions of version 3. Kafka asks for ClusterAction. |
+| AlterConfigs | A default for topics cannot be set for one broker. `num.partitions` and other defaults can change without a restart, and [stay when a request omits them](operations.md#replacing-the-defaults). |
 | DescribeQuorum | Every broker is an observer, even where a controller has the same id. |
 | Logins | A token's scopes are not read, and ES512 is refused. [Some certificates](security.md#which-certificates-are-accepted) are treated differently. |
+
+### Special values
+Values such as -1 and 0 in settings and requests mean what they do in Kafka, except for these:
+
+| Value | In Kafka | In Kuorum |
+|--|--|--|
+| A timeout of 0 or less in Produce with `acks=all` | The write times out if it needs a follower. | It waits up to 5 s, because even a single replica waits for a flush. |
+| A timeout of 0 or less in a request that goes to the controller, such as CreateTopics | The request times out at once. | It waits up to 1 s. No such request waits longer than 60 s. |
+| A negative size limit in Fetch | It causes an internal error. | It means 0: only a first batch is returned. |
+| InitProducerId without a transactional id, and -1 for only one of producer id and epoch | It is refused. | Both are ignored. |
+| Replica id -2 in Fetch and ListOffsets | Any replica answers, for debugging. | The request is a consumer's. |
+| A current leader epoch below -1 in ListOffsets | It is fenced. | It is not checked, like -1. |
+| `log.retention.ms`, `.minutes` or `.hours` of 0 | It is refused. | It means the same as a topic's `retention.ms=0`. |
+| `log.cleaner.io.max.bytes.per.second=0` | Compaction stalls. | There is no limit. |
+| `max.connections=0` | Only the inter-broker listener accepts connections. | The limit applies to each listener. Set `listener.name.<name>.max.connections` instead. |
+| `max.connections.per.ip=0`, set at runtime | It needs overrides, which may be in the file. | It needs overrides that are set at runtime too. |
+| `sasl.server.max.receive.size=-1` | There is no limit. | It is refused, so that a client that has not logged in cannot exhaust the memory. |
+| 0 or a negative number to which Kafka's documentation gives no meaning, such as `replica.lag.time.max.ms=-1` | Some settings have no range. | It is refused if it is outside [the setting's range](configuration.md). |
 ";
 
 fn page() -> String {

@@ -155,6 +155,9 @@ impl Controller {
         config: ControllerConfig,
         clock: Clock,
     ) -> Result<Self, StartError> {
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
         let network = environment.network;
         let http_client = |tls| (environment.http_client)(&network, CONNECT_TIMEOUT, tls);
         let directory = identity::open_dir(environment.dir, config.node_id)?;

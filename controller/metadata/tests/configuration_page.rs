@@ -31,6 +31,12 @@ TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and `max.co
 To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of another properties file, `${directory:PATH:FILE}` for a
 whole file, or `${env:NAME}`. Values of type password are never logged or described.
 
+A value that could not work is refused at runtime: one of more than 32,767 bytes, which Kafka's protocol cannot carry, or
+[patterns that are too slow](operations.md#a-floor-for-topics). In a file it causes a warning at the start. DescribeConfigs shows
+a value that is too long as null.
+
+Special values, such as -1 and 0, mean what they do in Kafka, with [these exceptions](protocol.md#special-values).
+
 Ranges are written [minimum, maximum]. `–` means unset.
 `kuorum-server` has [defaults](server.md#defaults) for the required listeners and directories.
 ";
@@ -121,6 +127,7 @@ fn kind(kind: &Kind) -> String {
     match kind {
         Kind::Boolean => "boolean".to_owned(),
         Kind::Short { min } => format!("short, [{min}, …]"),
+        Kind::Int { min } if *min == i64::from(i32::MIN) => "int".to_owned(),
         Kind::Int { min } => format!("int, [{min}, …]"),
         Kind::Level { min, max, or } => match or {
             Some(or) => format!("int, [{min}, {max}] or {or}"),

@@ -12,14 +12,15 @@ use kuorum_metadata::command::{
     AlterConfigs, AlterConfigsResult, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
 };
 use kuorum_metadata::config_def::{
-    ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
-    topic_key, unknown_key, why_not_dynamic,
+    ConfigKey, check_usable, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group,
+    is_dynamic_in_kafka, items, topic_key, unknown_key, why_not_dynamic,
 };
 use kuorum_metadata::image::{
     INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RESTORE_LEVEL, is_internal_topic,
 };
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::wire::MAX_STRING_BYTES;
 
 use super::{Decision, archived_topics, brokers, floor, mirrored_topics};
 
@@ -39,7 +40,8 @@ pub fn alter(image: &MetadataImage, request: &AlterConfigs) -> Decision<Vec<Alte
     record(image, changes, request.validate_only)
 }
 
-/// Replaces all configs of each resource with the given values.
+/// Replaces all configs of each resource with the given values. Of the cluster's defaults, those
+/// that Kafka cannot hold stay unless the request names them.
 pub fn replace(
     image: &MetadataImage,
     request: &ReplaceConfigs,
@@ -85,6 +87,7 @@ fn checked(resource: &ConfigResource, key: &ConfigKey, value: &str) -> Result<St
     let value = key
         .canonical(value)
         .map_err(|error| refuse(error.message))?;
+    check_usable(key.name, &value).map_err(|error| refuse(error.message))?;
     match resource {
         ConfigResource::Topic(topic)
             if key.name == UNCLEAN && value == "true" && is_internal_topic(topic) =>
@@ -108,7 +111,7 @@ fn check_cross_key_constraints(
     archived_topics::check_settings(image, resource, &difference(image, resource, values))?;
     check_level(image, values)?;
     if !matches!(resource, ConfigResource::Topic(_)) {
-        return Ok(());
+        return check_connection_limit(image, resource, values);
     }
     let number = |name: &str| -> i64 {
         let given = values.get(name).and_then(|value| value.trim().parse().ok());
@@ -127,6 +130,31 @@ fn check_cross_key_constraints(
             ErrorCode::InvalidConfig,
             format!("{} must not be above {}", lags[0], lags[1]),
         ));
+    }
+    Ok(())
+}
+
+/// Refuses a change after which no client could connect, not even to undo it.
+fn check_connection_limit(
+    image: &MetadataImage,
+    resource: &ConfigResource,
+    values: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+    let defaults = match resource {
+        ConfigResource::Broker(_) => values_of(image, &ConfigResource::ClusterDefault),
+        _ => BTreeMap::new(),
+    };
+    let rejects_all = |values: &BTreeMap<String, String>| {
+        let get = |name: &str| values.get(name).or_else(|| defaults.get(name));
+        get(limit).is_some_and(|count| count == "0")
+            && get(overrides).is_none_or(|list| items(list).next().is_none())
+    };
+    if rejects_all(values) && !rejects_all(&values_of(image, resource)) {
+        let message = format!(
+            "{limit}=0 would reject every connection; raise it, or also set {overrides} at runtime"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
     Ok(())
 }
@@ -273,8 +301,36 @@ fn replaced(
             wanted.insert(key.name.to_owned(), checked(resource, key, value)?);
         }
     }
+    if *resource == ConfigResource::ClusterDefault {
+        wanted.extend(kept_defaults(image, values)?);
+    }
     check_cross_key_constraints(image, resource, &wanted)?;
     Ok(wanted)
+}
+
+/// Returns the cluster's defaults that stay although a request to replace them omits them: those
+/// that Kafka cannot hold, which a tool for Kafka does not know that it must repeat.
+///
+/// Kafka refuses a request for such settings, so its sender has never seen it remove the others.
+/// If the request has no other setting, it is therefore refused instead of removing any.
+fn kept_defaults(image: &MetadataImage, values: &[(String, Option<String>)]) -> Wanted {
+    let keys = values.iter().filter_map(|(name, _)| cluster_key(name));
+    let named: Vec<&str> = keys.map(|key| key.name).collect();
+    let (removed, kept): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        values_of(image, &ConfigResource::ClusterDefault)
+            .into_iter()
+            .filter(|(name, _)| !named.contains(&name.as_str()))
+            .partition(|(name, _)| is_dynamic_in_kafka(name));
+    if removed.is_empty() || named.is_empty() || named.iter().copied().any(is_dynamic_in_kafka) {
+        return Ok(kept);
+    }
+    let removed: Vec<String> = removed.into_keys().collect();
+    Err(Refusal::invalid_request(format!(
+        "AlterConfigs replaces all of the cluster's defaults, so setting only {} would remove {}; \
+         use IncrementalAlterConfigs",
+        named.join(", "),
+        removed.join(", ")
+    )))
 }
 
 fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<(), Refusal> {
@@ -292,6 +348,13 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
             ErrorCode::InvalidRequest,
             "the group name must not be empty: the defaults of groups are settings of brokers",
         )),
+        ConfigResource::Group(name)
+            if name.len() > MAX_STRING_BYTES && image.configs_of(resource).is_none() =>
+        {
+            Err(Refusal::invalid_request(format!(
+                "Kafka's protocol can carry a group name of at most {MAX_STRING_BYTES} bytes"
+            )))
+        }
         ConfigResource::Group(_) if image.feature(KUORUM_VERSION) < 1 => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
             format!(

@@ -79,7 +79,11 @@ fn read(
         check_classes(&get)?;
         // `connections.max.reauth.ms` can be set per mechanism, but a listener has only one value.
         // Use the smallest non-zero value among its mechanisms.
-        let limit = MAX_REAUTH.number(&get)?;
+        // As in Kafka, a negative limit means none.
+        let limit = match MAX_REAUTH.text(&get).parse::<i64>() {
+            Ok(limit) => limit,
+            Err(_) => MAX_REAUTH.number(&get)?,
+        };
         if limit > 0 && (sasl.max_reauth_ms == 0 || limit < sasl.max_reauth_ms) {
             sasl.max_reauth_ms = limit;
         }

@@ -67,8 +67,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
         "A JAAS file whose `KafkaServer` section is used if `sasl.jaas.config` is unset. Kuorum only.";
     "sasl.server.callback.handler.class", Text, Null, BUILT_IN_CLASS;
     "sasl.oauthbearer.jwt.validator.class", Text, Null, BUILT_IN_CLASS;
-    MAX_REAUTH.name, long(0), (MAX_REAUTH.default),
-        "How often a SASL client must re-authenticate; 0 for never. A token's expiry always applies.";
+    MAX_REAUTH.name, long(i64::MIN), (MAX_REAUTH.default),
+        "How often a SASL client must re-authenticate; 0 or less for never. A token's expiry always applies.";
     "sasl.oauthbearer.jwks.endpoint.url", Text, Null,
         "The token issuer's public keys: an `https:` or `file:` URL, or `http:` on loopback. Required for OAUTHBEARER.";
     JWKS_REFRESH.name, long(1), (JWKS_REFRESH.default),

@@ -53,15 +53,15 @@ settings! {
         /// broker stops reading requests. The effective limit is at least twice
         /// `socket.request.max.bytes`. Requests of 4 MiB or more wait once half of the limit is
         /// used, so that they cannot block smaller ones.
-        request_memory: Option<i64> = "queued.max.request.bytes", long(-1), "536870912";
+        request_memory: Option<i64> = "queued.max.request.bytes", long(i64::MIN), "536870912";
         /// The total memory limit for requests on connections that have not authenticated yet.
         /// Kuorum only.
         unauthenticated_max_bytes: usize = "queued.max.unauthenticated.bytes", long(1), "67108864";
         /// How long a client may pause in the middle of a request before it is disconnected. Kuorum
         /// only.
         request_read_timeout: Duration = "socket.request.read.timeout.ms", int(1), "60000";
-        /// How long a connection may be idle before it is closed.
-        connections_max_idle: Duration = "connections.max.idle.ms", long(1), "600000";
+        /// How long a connection may be idle before it is closed; -1 for no limit.
+        idle_limit_ms: Option<i64> = "connections.max.idle.ms", long(i64::MIN), "600000";
 
         /// If set, a consumer with `client.rack` fetches from an in-sync replica in its rack. Set it
         /// on all brokers.
@@ -101,7 +101,7 @@ settings! {
         /// The memory that compaction uses to track the keys of a log. If the keys do not fit,
         /// compaction takes several passes.
         log_cleaner_dedupe_buffer_bytes: usize = "log.cleaner.dedupe.buffer.size", long(0), "134217728", dynamic();
-        /// The maximum rate at which compaction reads.
+        /// The maximum rate at which compaction reads; 0 for no limit.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
         /// The free space at which a log directory stops taking records, so that commits, deletion
@@ -129,7 +129,7 @@ settings! {
         /// How long an empty group waits for more members before its first rebalance.
         group_initial_rebalance_delay: Duration = "group.initial.rebalance.delay.ms", int(0), "3000";
         /// The minimum session timeout that a member of a classic group may request.
-        group_min_session_timeout: Duration = "group.min.session.timeout.ms", int(1), "6000";
+        group_min_session_timeout: Duration = "group.min.session.timeout.ms", int(0), "6000";
         /// The maximum session timeout that a member of a classic group may request.
         group_max_session_timeout: Duration = "group.max.session.timeout.ms", int(1), "1800000";
         /// The maximum number of members of a classic group.
@@ -230,6 +230,9 @@ settings! {
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0)
             .map_or(usize::MAX, |bytes| bytes.max(socket_request_max_bytes.saturating_mul(2)));
+        /// How long a connection may be idle. Without a limit, it is the largest valid value.
+        connections_max_idle: Duration =
+            Duration::from_millis(idle_limit_ms.unwrap_or(i64::MAX).unsigned_abs());
         /// The endpoints that this broker registers.
         advertised_listeners: Vec<Listener> = listeners::advertised(values, &listeners);
         /// Whether consumers may fetch from followers.
@@ -259,6 +262,12 @@ impl BrokerConfig {
             self.max_connections_per_ip > 0 || !self.max_connections_per_ip_overrides.0.is_empty(),
             &[limit, overrides],
             format!("{limit}=0 would reject every connection; raise it, or set {overrides}"),
+        );
+        values.require(
+            self.idle_limit_ms != Some(0),
+            &["connections.max.idle.ms"],
+            "connections.max.idle.ms=0 would close every connection; raise it, or set -1 for no \
+             limit",
         );
         if !values.text("broker.session.timeout.ms").is_empty() {
             values.require_below("broker.heartbeat.interval.ms", "broker.session.timeout.ms");

@@ -5,14 +5,14 @@
 //! value differs from that of the topic setting.
 
 use super::key::Kind::{Boolean, Choice, List, Short};
-use super::key::{ConfigKey, LONG_MAX, int, long};
+use super::key::{ANY_INT, ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "log.flush.interval.ms", long(0), Null, "The default of the topic setting `flush.ms`.";
     "log.retention.ms", long(i64::MIN), Null, "The default of the topic setting `retention.ms`.";
-    "log.retention.minutes", int(-1), Null, "Used if `log.retention.ms` is unset.";
-    "log.retention.hours", int(-1), "168", "Used if `log.retention.ms` and `log.retention.minutes` are unset.";
+    "log.retention.minutes", ANY_INT, Null, "Used if `log.retention.ms` is unset.";
+    "log.retention.hours", ANY_INT, "168", "Used if `log.retention.ms` and `log.retention.minutes` are unset.";
     "log.roll.jitter.ms", long(0), Null, "The default of the topic setting `segment.jitter.ms`.";
     "log.roll.jitter.hours", int(0), "0", "Used if `log.roll.jitter.ms` is unset.";
     "log.roll.ms", long(1), Null, "The default of the topic setting `segment.ms`.";
@@ -29,7 +29,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "topic.floor.acks.durability", Choice(&["flushed", "page.cache"]), Null,
         "With `flushed`, no topic can be created with or changed to `acks.durability=page.cache`. Kuorum only.";
     "topic.floor.exempt", List, Null,
-        "The topics that have no floor, as names in which `*` is any text and `?` one character. Kuorum only.";
+        "The topics that have no floor, as names in which `*` is any text and `?` one character. A leading `!` \
+         excludes. Kuorum only.";
     "offsets.topic.num.partitions", int(1), "50",
         "The number of partitions of `__consumer_offsets`. It cannot change once the topic exists.";
     "offsets.topic.replication.factor", Short { min: 1 }, "3", "The replication factor of `__consumer_offsets`.";

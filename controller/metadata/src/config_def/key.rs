@@ -139,6 +139,9 @@ pub(super) const fn int(min: i64) -> Kind {
     Kind::Int { min }
 }
 
+/// A 32-bit integer without a minimum.
+pub(super) const ANY_INT: Kind = int(i32::MIN as i64);
+
 pub(super) const fn long(min: i64) -> Kind {
     Kind::Long { min }
 }

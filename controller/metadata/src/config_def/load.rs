@@ -19,6 +19,7 @@ use super::keys::{did_you_mean, file_key, file_keys, split_listener_prefix, unkn
 use super::listeners::{BUILT_IN, CONTROLLER_NAMES, LISTENERS, PROTOCOL_MAP, is_per_listener};
 use super::properties::RawConfig;
 use super::providers::{self, External, Providers, ReadExternal};
+use super::usable;
 use super::value::items;
 use super::values::Values;
 
@@ -56,6 +57,11 @@ impl BrokerConfig {
     pub fn cluster_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
+
+    /// Returns the values in this file that would be refused at runtime.
+    pub fn warnings(&self) -> Vec<ConfigError> {
+        usable::warnings(&self.given)
+    }
 }
 
 impl ControllerConfig {
@@ -75,6 +81,11 @@ impl ControllerConfig {
     /// Returns the values in this file that all nodes must agree on.
     pub fn recorded_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
+    }
+
+    /// Returns the values in this file that would be refused at runtime.
+    pub fn warnings(&self) -> Vec<ConfigError> {
+        usable::warnings(&self.given)
     }
 }
 

@@ -7,14 +7,19 @@ use std::collections::BTreeSet;
 use super::error::ConfigError;
 use super::key::{ConfigKey, Kind};
 
+/// How much of a refused value an error quotes, so that the cause after it is not cut off.
+const MAX_QUOTED_BYTES: usize = 200;
+
 /// Returns the stored form of a value: trimmed and in its type's canonical spelling. Accepts the
 /// same spellings as Kafka.
 pub(super) fn canonical(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
     let refuse = |why: String| {
+        let (quoted, rest) = value.split_at(value.floor_char_boundary(MAX_QUOTED_BYTES));
+        let ellipsis = if rest.is_empty() { "" } else { "…" };
         ConfigError::new(
             key.name,
             format!(
-                "Invalid value {value} for configuration {}: {why}",
+                "Invalid value {quoted}{ellipsis} for configuration {}: {why}",
                 key.name
             ),
         )

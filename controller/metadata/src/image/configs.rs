@@ -405,11 +405,11 @@ impl MetadataImage {
 }
 
 /// Converts a cluster-wide value to the unit of the topic setting by multiplying it by `factor`,
-/// for example from hours to milliseconds. Negative values, which mean no limit, are unchanged.
+/// for example from hours to milliseconds. A negative count of those means no limit, or -1.
 pub fn in_units_of_the_topic(value: &str, factor: i64) -> String {
     let value = value.trim();
     match value.parse::<i64>() {
-        Ok(number) if factor != 1 && number >= 0 => number.saturating_mul(factor).to_string(),
+        Ok(number) if factor != 1 => number.saturating_mul(factor).max(-1).to_string(),
         _ => value.to_owned(),
     }
 }

@@ -1201,6 +1201,128 @@ fn the_old_way_replaces_everything() {
 }
 
 #[test]
+#[rustfmt::skip] // Keeps the table's layout.
+fn replacing_the_defaults_removes_only_what_kafka_would() {
+    use ErrorCode::{InvalidRequest as Refused, None as Fine};
+    const KEPT: &str = "delete.topic.enable=false log.retention.hours=-1 salvage.enable=false";
+    let pairs = |text: &str| -> BTreeMap<String, String> {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    };
+    let forever = "log.retention.ms=-1";
+    // Columns: the defaults besides `KEPT`, the request, its outcome, and the defaults afterwards.
+    for (before, request, expected, after) in [
+        (forever,            "num.partitions=1000",              Refused, forever),
+        (forever,            "num.partitions=9 acks.durability=flushed", Refused, forever),
+        ("num.io.threads=2", "topic.floor.exempt=a",             Refused, "num.io.threads=2"),
+        ("num.partitions=2", "num.partitions=1000",              Fine,    "num.partitions=1000"),
+        (forever,            "message.max.bytes=9",              Fine,    "message.max.bytes=9"),
+        (forever,            "segment.ms=9",                     Fine,    "log.roll.ms=9"),
+        (forever,            "num.partitions=9 log.roll.ms=9",   Fine,    "num.partitions=9 log.roll.ms=9"),
+        (forever,            "",                                 Fine,    ""),
+        ("topic.floor.replication.factor=3", "",                 Fine,    "topic.floor.replication.factor=3"),
+    ] {
+        let (mut world, resource) = (World::with_brokers(1), ConfigResource::ClusterDefault);
+        for (name, value) in pairs(&format!("{KEPT} {before}")) {
+            assert!(world.set(resource.clone(), &name, Some(&value)).is_ok(), "{name}");
+        }
+        let values = pairs(request).into_iter().map(|(name, value)| (name, Some(value))).collect();
+        let resources = vec![ReplaceConfigsResource { resource: resource.clone(), values }];
+        let command = Command::ReplaceConfigs(ReplaceConfigs { resources, validate_only: false });
+        let CommandReply::AlterConfigs(results) = world.command(&command) else {
+            panic!("the reply to another command");
+        };
+        assert_eq!(results[0].outcome.code(), expected, "{before}: {request}");
+        let stored = world.image.configs_of(&resource).into_iter().flatten();
+        let stored: BTreeMap<_, _> = stored.map(|(name, value)| (name.clone(), value.clone())).collect();
+        assert_eq!(stored, pairs(&format!("{KEPT} {after}")), "{before}: {request}");
+    }
+}
+
+#[test]
+fn a_value_that_could_not_work_is_refused_at_runtime_and_a_warning_in_a_file() {
+    let list = |item: &str, count: usize| vec![item; count].join(",");
+    for (value, cause) in [
+        ("a".repeat(32_767), None),
+        ("a".repeat(32_768), Some("at most 32767")),
+        (list(&format!("*{}", "a".repeat(121)), 250), None),
+        (list("*-staging-*", 50), None),
+        (list("!*-staging-*", 51), Some("stall the controller")),
+    ] {
+        let name = "topic.floor.exempt";
+        let mut world = World::with_brokers(1);
+        let outcome = world.set(ConfigResource::ClusterDefault, name, Some(&value));
+        assert_eq!(outcome.is_ok(), cause.is_none(), "{outcome:?}");
+        let line = format!("{name}={value}");
+        let warnings = broker(&line).unwrap().warnings();
+        assert_eq!(warnings, controller(&line).unwrap().warnings());
+        let warning = warnings.first().map(|warning| warning.message.clone());
+        assert_eq!(warning, outcome.message);
+        assert!(warning.unwrap_or_default().contains(cause.unwrap_or("")));
+    }
+}
+
+#[test]
+fn other_changes_that_could_not_work_are_refused() {
+    let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+    let (all, one) = (
+        ConfigResource::ClusterDefault,
+        ConfigResource::Broker(BrokerId(1)),
+    );
+    let replicas: Vec<String> = (0..6000).map(|index| format!("{index}:1")).collect();
+    let (replicas, long) = (replicas.join(","), "a".repeat(32_768));
+    let mut world = World::with_brokers(1);
+    world.topic("t", "1");
+    let throttled = "leader.replication.throttled.replicas";
+    for (resource, name, value, cause) in [
+        (&topic("t"), throttled, Some(&*replicas), "at most 32767"),
+        (&topic("t"), "retention.ms", Some(&*long), "…"),
+        (&group(&long), "share.ordering", Some("none"), "group name"),
+        (&all, overrides, Some("10.0.0.1"), "not host:count"),
+        (&all, limit, Some("0"), "every connection"),
+        (&one, limit, Some("0"), "every connection"),
+        (&all, overrides, Some("10.0.0.1:5"), ""),
+        (&one, limit, Some("0"), ""),
+        (&all, limit, Some("0"), ""),
+        (&all, overrides, None, "every connection"),
+    ] {
+        let outcome = world.set(resource.clone(), name, value);
+        assert_eq!(outcome.is_ok(), cause.is_empty(), "{name}: {outcome:?}");
+        let message = outcome.message.unwrap_or_default();
+        assert!(message.contains(cause) && message.len() < 400, "{message}");
+    }
+}
+
+#[test]
+fn special_values_mean_what_they_do_in_kafka() {
+    let idle = |ms: i64| broker(&format!("connections.max.idle.ms={ms}"));
+    let longest = idle(i64::MAX).unwrap().connections_max_idle;
+    assert_eq!(idle(-1).unwrap().connections_max_idle, longest);
+    assert_eq!(idle(7).unwrap().connections_max_idle.as_millis(), 7);
+    assert!(idle(0).unwrap_err().contains("-1 for no limit"));
+    for bytes in [-2, -1, 0] {
+        let config = broker(&format!("queued.max.request.bytes={bytes}")).unwrap();
+        assert_eq!(config.queued_max_request_bytes, usize::MAX);
+    }
+    let config = broker("group.min.session.timeout.ms=0").unwrap();
+    assert_eq!(config.group_min_session_timeout, Duration::ZERO);
+    let sasl = "listener.security.protocol.map=CLIENT:SASL_PLAINTEXT
+        sasl.enabled.mechanisms=SCRAM-SHA-256
+        connections.max.reauth.ms=-1";
+    let config = broker(sasl).unwrap();
+    let options = config.listeners[0].security.sasl.as_ref().unwrap();
+    assert_eq!(options.max_reauth_ms, 0);
+    for unit in ["ms", "minutes", "hours"] {
+        for value in ["-1", "-2"] {
+            let (mut world, name) = (World::with_brokers(1), format!("log.retention.{unit}"));
+            let outcome = world.set(ConfigResource::ClusterDefault, &name, Some(value));
+            assert!(outcome.is_ok(), "{name}={value}");
+            assert_eq!(world.image.effective_topic_config("t").retention_ms, None);
+        }
+    }
+}
+
+#[test]
 fn a_resource_named_twice_is_refused() {
     let mut world = World::with_brokers(1);
     world.topic("t", "1");

@@ -1,4 +1,5 @@
-//! Legacy AlterConfigs (API 33): the given values replace all of a resource's configs.
+//! Legacy AlterConfigs (API 33): the given values replace all of a resource's configs. The
+//! controller's rules make an exception for some of the cluster's defaults.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::command::{

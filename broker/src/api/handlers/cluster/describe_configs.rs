@@ -16,6 +16,7 @@ use kuorum_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use kuorum_protocol::wire::MAX_STRING_BYTES;
 
 use super::{new_topics, view};
 use crate::api::authorizer::{Operation, Resource};
@@ -226,6 +227,9 @@ fn values(
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
     let is_sensitive = value.key.is_sensitive();
+    // A value from a file, or a list of throttled replicas, can be too long for the protocol. It is
+    // not cut, because tools write back what they have read.
+    let is_shown = |value: &String| !is_sensitive && value.len() <= MAX_STRING_BYTES;
     // A topic config can have several broker-level synonyms, each with a built-in default. Like
     // Kafka, list only the default of the first synonym.
     let first = value.key.synonyms.first().map(|synonym| synonym.name);
@@ -236,7 +240,7 @@ fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeCon
     });
     let synonyms = synonyms.map(|synonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
-        value: (!is_sensitive).then(|| synonym.value.clone()),
+        value: is_shown(&synonym.value).then(|| synonym.value.clone()),
         source: synonym.source as i8,
     });
     DescribeConfigsResourceResult {
@@ -253,7 +257,7 @@ fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeCon
         documentation: request
             .include_documentation
             .then(|| value.key.doc.to_owned()),
-        value: value.value.filter(|_| !is_sensitive),
+        value: value.value.filter(is_shown),
     }
 }
 
@@ -285,4 +289,32 @@ pub fn topic_values(
             }
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::record::MetadataRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_value_that_the_protocol_cannot_carry_is_described_as_null() {
+        let request = DescribeConfigsRequest {
+            include_synonyms: true,
+            ..DescribeConfigsRequest::default()
+        };
+        for (bytes, is_shown) in [(MAX_STRING_BYTES, true), (MAX_STRING_BYTES + 1, false)] {
+            let (mut image, name) = (MetadataImage::default(), "topic.floor.exempt");
+            let record = MetadataRecord::Config {
+                resource: ConfigResource::ControllerFile,
+                name: name.to_owned(),
+                value: Some("a".repeat(bytes)),
+            };
+            image.apply_records(image.offset(), &[record]);
+            let mut values = image.describe_cluster().into_iter();
+            let described = entry(values.find(|it| it.key.name == name).unwrap(), &request);
+            assert_eq!(described.value.is_some(), is_shown);
+            assert_eq!(described.synonyms[0].value.is_some(), is_shown);
+        }
+    }
 }
