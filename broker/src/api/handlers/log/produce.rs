@@ -64,8 +64,8 @@ pub async fn produce(
     cx.metrics.produce_requests.inc();
     let timeout = match request.timeout_ms {
         // Kafka acknowledges a write to a single replica without any wait, but here it is flushed.
-        ..=0 => pending_writes::MAX_WAIT,
-        ms => Duration::from_millis(ms.unsigned_abs().into()),
+        ..=0 if acks == Some(Acks::All) => pending_writes::MAX_WAIT,
+        ms => Duration::from_millis(u64::try_from(ms).unwrap_or(0)),
     };
     let received = cx.clock.now().monotonic;
     let options = AppendOptions {
