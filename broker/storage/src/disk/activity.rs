@@ -25,6 +25,8 @@ pub struct DiskActivity {
     /// The number of completed syncs. Unlike a read or write, which the page cache may serve, a
     /// completed sync proves that the disk responds.
     completed_syncs: AtomicU64,
+    /// Whether [`Self::simulate_sync`] is running.
+    is_simulating: AtomicBool,
     is_hung: AtomicBool,
     space: SpaceGauge,
     pub(super) space_wait: SpaceWait,
@@ -38,6 +40,7 @@ impl Default for DiskActivity {
             slots: [const { AtomicU64::new(0) }; SLOTS],
             started: AtomicU64::new(0),
             completed_syncs: AtomicU64::new(0),
+            is_simulating: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             space: SpaceGauge::default(),
             space_wait: SpaceWait::default(),
@@ -66,6 +69,11 @@ impl Drop for SlotGuard<'_> {
 impl DiskActivity {
     /// Runs and tracks an operation that the page cache may serve, as it does most writes.
     pub(crate) fn track<R>(&self, operation: impl FnOnce() -> R) -> R {
+        let _slot = self.take_slot();
+        operation()
+    }
+
+    fn take_slot(&self) -> Option<SlotGuard<'_>> {
         let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
         let first = number as usize % SLOTS;
         let mut slots = self.slots[first..].iter().chain(&self.slots[..first]);
@@ -73,8 +81,7 @@ impl DiskActivity {
             let free = slot.compare_exchange(0, number, Ordering::Relaxed, Ordering::Relaxed);
             free.is_ok()
         });
-        let _place = slot.map(SlotGuard);
-        operation()
+        slot.map(SlotGuard)
     }
 
     /// Runs and tracks an operation that needs disk space, and that is safe to repeat.
@@ -85,8 +92,20 @@ impl DiskActivity {
     /// Runs and tracks a sync. Its completion shows that the disk itself responds.
     pub(crate) fn track_sync<R>(&self, sync: impl FnOnce() -> R) -> R {
         let result = self.track(sync);
-        self.completed_syncs.fetch_add(1, Ordering::Relaxed);
+        if !self.is_simulating.load(Ordering::Relaxed) {
+            self.completed_syncs.fetch_add(1, Ordering::Relaxed);
+        }
         result
+    }
+
+    /// For simulations, whose disk operations take no time: tracks a sync that lasts until `done`.
+    /// No other sync counts as completed meanwhile.
+    pub async fn simulate_sync(&self, done: impl Future<Output = ()>) {
+        let _slot = self.take_slot();
+        self.is_simulating.store(true, Ordering::Relaxed);
+        done.await;
+        self.is_simulating.store(false, Ordering::Relaxed);
+        self.completed_syncs.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the tracker of the disk's free space.

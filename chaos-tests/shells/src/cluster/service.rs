@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use futures_util::future::join_all;
 use kuorum_broker::broker::{Broker, Environment as BrokerEnvironment};
 use kuorum_broker::cluster::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
@@ -29,6 +30,8 @@ use crate::network::SimNetwork;
 
 /// How long the service manager waits before it restarts a process that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// How soon a broker's fast disk appears slow after a story has changed its sync time.
+const SYNC_TIME_CHECK: Duration = Duration::from_millis(250);
 /// A controller's disk is fast for this long after its start, so that it can become active first.
 pub(crate) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);
 
@@ -109,6 +112,22 @@ impl Service<'_> {
         tokio::select! {
             result = serve => result,
             result = self.flush(&disks, flushes) => result,
+            result = self.show_slow_syncs(&disks) => result,
+        }
+    }
+
+    /// Keeps a sync in flight while the disk is slow, for the broker's detection of hung disks.
+    /// Never returns.
+    async fn show_slow_syncs<T>(&self, disks: &[AnyDir]) -> T {
+        loop {
+            let sync_time = self.node.borrow().sync_time;
+            match sync_time {
+                SyncTime::Exactly(time) if !time.is_zero() => {
+                    let activities = disks.iter().map(AnyDir::activity);
+                    join_all(activities.map(|activity| activity.simulate_sync(sleep(time)))).await;
+                }
+                _ => sleep(SYNC_TIME_CHECK).await,
+            }
         }
     }
 
