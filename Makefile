@@ -213,7 +213,7 @@ sim-shells: shells-build ## controllers with openraft, brokers and clients on a 
 .PHONY: faults faults-smoke faults-mutations
 FAULTS = faults '$(or $(CASE),*)' $(addprefix --seed ,$(SEED))
 REAL_FAULTS = $(filter process/%,$(or $(CASE),process/*))
-faults: $(if $(REAL_FAULTS),suite-build,shells-build) ## one fault on one node at a time (docs/faults.md): CASE='disk/*' selects cases, SEED=n varies them
+faults: $(if $(REAL_FAULTS),suite-build,shells-build) ## one fault on one node at a time, and innocent causes (docs/faults.md): CASE='disk/*' selects cases, SEED=n varies them
 	$(if $(FROM),$(if $(filter process/%,$(CASE)),,$(error only CASE='process/*' can use FROM: the other cases are simulated)))
 	$(if $(filter process/%,$(CASE)),,$(SUITE_DIR)/sim-shells $(FAULTS))
 	$(if $(REAL_FAULTS),$(WITH_PROGRAMS) $(SUITE_DIR)/harness $(FAULTS))

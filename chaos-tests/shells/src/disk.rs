@@ -6,6 +6,9 @@ use kuorum_protocol::Timestamp;
 use kuorum_storage::journal::JOURNAL;
 use kuorum_storage::{Dir, DirFile, Entry, SimDir, Space};
 
+/// What `link` fails with on a file system without hard links.
+const EPERM: i32 = 1;
+
 /// Which syncs a disk reports as done without doing them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
@@ -23,6 +26,8 @@ pub enum Lie {
 pub(crate) struct Disk {
     inner: SimDir,
     pub(crate) lie: Option<Lie>,
+    /// Whether its file system has hard links, from the node's next start.
+    pub(crate) has_links: bool,
 }
 
 /// An open file of a [`Disk`].
@@ -38,6 +43,7 @@ impl Disk {
         Self {
             inner: SimDir::new(seed),
             lie,
+            has_links: true,
         }
     }
 
@@ -68,7 +74,7 @@ impl Dir for Disk {
     fn subdirectory(&self, name: &str) -> Self {
         Self {
             inner: self.inner.subdirectory(name),
-            lie: self.lie,
+            ..*self
         }
     }
 
@@ -105,6 +111,9 @@ impl Dir for Disk {
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
+        if !self.has_links {
+            return Err(io::Error::from_raw_os_error(EPERM));
+        }
         self.inner.link(name, &to.inner, as_name)
     }
 

@@ -1,20 +1,25 @@
-//! Silently drops the packets of chosen connections.
+//! Silently drops the packets of chosen connections, and limits the bandwidth of chosen links.
 //!
 //! turmoil's own partitions refuse new connections at once and never retransmit. Here a blocked
 //! connection stalls, and resumes when the rule is removed, as TCP does.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::runtime::Handle;
+use tokio::time::{Sleep, sleep};
 use turmoil::net::TcpStream;
 
 /// The most that passes [`Firewall::limit_responses`] at once.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 1_400;
+/// The connections of a limited link take turns, each with at most this much.
+const BYTES_PER_TURN: usize = 4_096;
 
 /// Matches the connections that `from` opens to `to`. `None` matches every port.
 #[derive(Clone, Debug)]
@@ -33,7 +38,25 @@ struct State {
     rules: Vec<Rule>,
     /// The `host:port` whose large responses are dropped.
     limited: Option<String>,
+    /// The limited links, by sender and receiver.
+    links: BTreeMap<(String, String), LimitedLink>,
     stalled: Vec<Waker>,
+}
+
+#[derive(Debug)]
+struct LimitedLink {
+    bytes_per_second: u64,
+    /// The simulated time at which the bytes so far have passed.
+    busy_until: Duration,
+}
+
+impl LimitedLink {
+    /// Queues `bytes` behind the earlier ones, and returns how long it takes until they have passed.
+    fn transmit(&mut self, bytes: usize, now: Duration) -> Duration {
+        let time = Duration::from_micros(bytes as u64 * 1_000_000 / self.bytes_per_second);
+        self.busy_until = self.busy_until.max(now) + time;
+        self.busy_until - now
+    }
 }
 
 impl Firewall {
@@ -48,6 +71,16 @@ impl Firewall {
     /// small an MTU does.
     pub(crate) fn limit_responses(&self, server: Option<String>) {
         self.0.lock().limited = server;
+    }
+
+    /// Limits the responses on each link from a sender to a receiver. Its connections share the
+    /// bandwidth equally. Replaces all earlier limits.
+    pub(crate) fn limit_bandwidth(&self, links: Vec<(String, String)>, bytes_per_second: u64) {
+        let idle = || LimitedLink {
+            bytes_per_second,
+            busy_until: Duration::ZERO,
+        };
+        self.0.lock().links = links.into_iter().map(|ends| (ends, idle())).collect();
     }
 
     /// Returns the route from a host to `host:port`.
@@ -91,6 +124,15 @@ impl Route {
         bytes > MAX_RESPONSE_BYTES && self.firewall.0.lock().limited == self.port.map(server)
     }
 
+    /// Calls `action` if the bandwidth for this route's responses is limited.
+    fn with_limit<T>(&self, action: impl FnOnce(&mut LimitedLink) -> T) -> Option<T> {
+        let mut state = self.firewall.0.lock();
+        let mut links = state.links.iter_mut();
+        let found =
+            links.find(|((sender, receiver), _)| *sender == self.to && *receiver == self.from);
+        found.map(|(_, link)| action(link))
+    }
+
     /// Waits until no rule blocks this route.
     pub(crate) async fn open(&self) {
         std::future::poll_fn(|cx| self.poll_open(cx)).await;
@@ -101,6 +143,7 @@ impl Route {
             route: self,
             stream: Some(stream),
             has_lost_data: false,
+            next_turn: None,
         }
     }
 }
@@ -112,12 +155,36 @@ pub(crate) struct Filtered {
     /// Taken only by `drop`.
     stream: Option<TcpStream>,
     has_lost_data: bool,
+    /// On a limited link, when this connection may read again.
+    next_turn: Option<Pin<Box<Sleep>>>,
 }
 
 impl Filtered {
     fn poll_stream(&mut self, cx: &Context<'_>) -> Poll<Pin<&mut TcpStream>> {
         ready!(self.route.poll_open(cx));
         Poll::Ready(Pin::new(self.stream.as_mut().expect("not dropped yet")))
+    }
+
+    fn poll_read_in_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(turn) = &mut self.next_turn {
+            ready!(turn.as_mut().poll(cx));
+            self.next_turn = None;
+        }
+        if self.route.with_limit(|_| ()).is_none() {
+            return ready!(self.poll_stream(cx)).poll_read(cx, buf);
+        }
+        let most = buf.remaining().min(BYTES_PER_TURN);
+        let mut part = ReadBuf::new(buf.initialize_unfilled_to(most));
+        ready!(ready!(self.poll_stream(cx)).poll_read(cx, &mut part))?;
+        let (bytes, now) = (part.filled().len(), turmoil::sim_elapsed());
+        buf.advance(bytes);
+        let wait = (self.route).with_limit(|link| link.transmit(bytes, now.unwrap_or_default()));
+        self.next_turn = wait.map(|wait| Box::pin(sleep(wait)));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -131,7 +198,7 @@ impl AsyncRead for Filtered {
             return Poll::Pending;
         }
         let before = buf.filled().len();
-        ready!(ready!(self.poll_stream(cx)).poll_read(cx, buf))?;
+        ready!(self.poll_read_in_turn(cx, buf))?;
         if self.route.drops(buf.filled().len() - before) {
             buf.set_filled(before);
             self.has_lost_data = true;
@@ -172,6 +239,23 @@ impl Drop for Filtered {
                 route.open().await;
                 drop(stream);
             });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limited_link_queues_bytes_and_saves_no_idle_time() {
+        let mut link = LimitedLink {
+            bytes_per_second: 1_000,
+            busy_until: Duration::ZERO,
+        };
+        for (at_ms, bytes, wait_ms) in [(0, 500, 500), (100, 100, 500), (9_000, 2_000, 2_000)] {
+            let wait = link.transmit(bytes, Duration::from_millis(at_ms));
+            assert_eq!(wait.as_millis(), wait_ms, "at {at_ms} ms");
         }
     }
 }

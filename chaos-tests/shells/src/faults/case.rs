@@ -9,8 +9,12 @@ use kuorum_metadata::config_def::Scope;
 use kuorum_storage::journal::JOURNAL;
 
 use super::archive::cases::{self, ArchiveFault};
+use super::innocent::Innocent;
 use super::settings::Setting;
 use crate::cluster::{CLIENT_PORT, HTTP_PORT, INTERNAL_PORT, QUORUM_PORT};
+
+/// How long each sync of a hung disk takes.
+const HUNG_SYNC: Duration = Duration::from_secs(20);
 
 /// What a node is doing when the fault begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +81,7 @@ pub(super) enum Link {
 #[derive(Clone, Debug)]
 pub(super) enum Fault {
     Archive(ArchiveFault),
+    Innocent(Innocent),
     File(FileFault),
     /// All nodes lose power, and this one starts first, with its journal's newest frames damaged.
     Journal(Damage),
@@ -215,6 +220,7 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
             if role.is_broker() {
                 faults.extend(journal());
                 faults.extend(partitions());
+                faults.push(("disk/hung".to_owned(), Fault::SlowDisk(HUNG_SYNC)));
             }
             if role == Role::Leader {
                 faults.push(("link/large-packets".to_owned(), Fault::LargePacketsDropped));
@@ -245,6 +251,12 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
         name: format!("archive/{name}"),
         role: Role::Leader,
         fault: Fault::Archive(fault),
+        variant: Variant::Plain,
+    }));
+    cases.extend(Innocent::all().map(|(name, innocent)| Case {
+        name: format!("innocent/{name}"),
+        role: Role::Leader,
+        fault: Fault::Innocent(innocent),
         variant: Variant::Plain,
     }));
     cases.sort_by(|a, b| a.name.cmp(&b.name));

@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use axum::http::Method;
+use anyhow::Result;
 use serde_json::json;
 
 use super::lab::Lab;
@@ -37,16 +36,7 @@ impl Meanwhile {
     pub(super) async fn work(&self, lab: &Lab, victims: &[Machine]) -> Result<()> {
         let operator = &lab.operator;
         self.topics.save(lab).await?;
-        eventually(SETTLE, async || {
-            // An attempt that timed out may have succeeded.
-            if lab.cluster.active()?.1.topic(DELETED).is_some() {
-                let path = format!("/topics/{DELETED}");
-                operator.call(Method::DELETE, &path, None).await?;
-            }
-            Ok(())
-        })
-        .await
-        .context("writes-continue: no topic can be deleted")?;
+        operator.delete_topic(DELETED).await?;
         let key = lab.workload.write_a_key().await?;
         lab.workload.delete_key(&key).await?;
 

@@ -1,5 +1,5 @@
 //! `make faults`: gives one node of a simulated cluster one fault at a time, and checks the promise
-//! of docs/faults.md.
+//! of docs/faults.md. Further cases show the sign of a fault for an innocent cause.
 
 mod archive;
 mod case;
@@ -7,6 +7,7 @@ mod exceptions;
 #[cfg(test)]
 mod failover_tests;
 mod files;
+mod innocent;
 mod lab;
 mod meanwhile;
 mod operator;
@@ -16,6 +17,7 @@ mod setup;
 mod snapshots;
 mod stale_settings;
 mod story;
+mod traffic;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -127,7 +129,7 @@ mod tests {
         };
         assert_eq!(names(1), names(1));
         assert_ne!(names(1), names(2));
-        for family in ["disk/", "link/", "lookups/", "setting/"] {
+        for family in ["disk/", "innocent/", "link/", "lookups/", "setting/"] {
             assert!(names(2).iter().any(|it| it.starts_with(family)), "{family}");
         }
     }

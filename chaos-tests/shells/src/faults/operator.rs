@@ -94,11 +94,34 @@ impl Operator {
         .context("writes-continue: no topic can be created")
     }
 
+    pub(super) async fn delete_topic(&self, name: &str) -> Result<()> {
+        eventually(SETTLE, async || {
+            // An attempt that timed out may have succeeded.
+            if self.cluster.active()?.1.topic(name).is_some() {
+                let path = format!("/topics/{name}");
+                self.call(Method::DELETE, &path, None).await?;
+            }
+            Ok(())
+        })
+        .await
+        .context("writes-continue: no topic can be deleted")
+    }
+
     /// Starts to move a topic's only partition to `replicas`.
     pub(super) async fn reassign(&self, topic: &str, replicas: &[i32]) -> Result<()> {
         let partitions = [json!({ "topic": topic, "partition": 0, "replicas": replicas })];
         let body = json!({ "partitions": partitions, "allow_replication_factor_change": true });
         self.post("/reassignments", &body).await.map(drop)
+    }
+
+    pub(super) async fn wait_for_reassignments(&self) -> Result<()> {
+        eventually(SETTLE, async || {
+            let (_, image) = self.cluster.active()?;
+            let is_moving = image.partitions().any(|(_, _, it)| it.is_reassigning());
+            ensure!(!is_moving, "recovers: the reassignment does not complete");
+            Ok(())
+        })
+        .await
     }
 
     async fn health(&self) -> Result<Health> {

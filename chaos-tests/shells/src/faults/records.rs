@@ -1,6 +1,7 @@
 //! What the applications wrote and were told, and the check of a full read against it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use kuorum_checks::checkers::{FINAL, Loss, OF_LOSSLESS_RUNS, Run};
@@ -38,9 +39,11 @@ pub(super) struct Records {
     pub(super) writes: Vec<Write>,
     /// Each group's latest acknowledged commit.
     pub(super) commits: BTreeMap<&'static str, i64>,
+    /// The topics whose producers are not idempotent, so that a retry may write a record twice.
+    pub(super) repeating: Vec<Arc<str>>,
 }
 
-/// The value of the write with this id.
+/// The value of the write with this id. Spaces may follow it.
 pub(super) fn value(id: usize) -> String {
     format!("{id} amount=1000 reference={id:040}")
 }
@@ -97,7 +100,7 @@ impl Records {
         }
         for read in reads {
             let id = read.value.split(' ').next().and_then(|it| it.parse().ok());
-            let Some(id) = id.filter(|id| value(*id) == read.value) else {
+            let Some(id) = id.filter(|id| value(*id) == read.value.trim_end()) else {
                 bail!("changed: {read:?}");
             };
             events.push(Event::Polled {
@@ -116,7 +119,7 @@ impl Records {
         let run = Run {
             entries: &entries,
             allowed: &compacted,
-            repeating: &[],
+            repeating: &self.repeating,
         };
         for checker in OF_LOSSLESS_RUNS
             .iter()

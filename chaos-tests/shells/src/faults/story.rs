@@ -20,6 +20,7 @@ use super::archive;
 use super::case::{Case, Fault, FileFault, Link, Role, Variant};
 use super::exceptions::{self, Remedy};
 use super::files::{Edit, Files};
+use super::innocent::Innocent;
 use super::lab::{Baseline, Lab, PAYMENTS_START};
 use super::meanwhile::Meanwhile;
 use super::operator::SETTLE;
@@ -108,6 +109,9 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
                 .insert(setting.key.name, setting.agreed.to_owned());
         }
     }
+    if let Fault::Innocent(innocent) = case.fault {
+        innocent.configure(&cluster);
+    }
     if case.variant == Variant::TwoDirectories {
         for broker in BROKERS {
             cluster.node(Machine::Broker(broker)).add_directory()?;
@@ -140,6 +144,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
     };
     match case.fault {
         Fault::Archive(_) => unreachable!("these cases have their own cluster"),
+        Fault::Innocent(innocent) => story.innocent_cause(innocent).await,
         Fault::File(ref fault) => story.damaged_files(fault).await,
         Fault::Journal(damage) => story.damaged_journal(damage).await,
         Fault::UnsyncedLost => story.unsynced_lost().await,
@@ -186,6 +191,13 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
 
 /// The faults.
 impl Story<'_> {
+    async fn innocent_cause(&mut self, innocent: Innocent) -> Result<()> {
+        self.victims.clear();
+        Box::pin(innocent.run(self.lab)).await?;
+        self.report.slowest_write = Some(self.lab.workload.slowest_write.get());
+        Ok(())
+    }
+
     async fn damaged_files(&mut self, fault: &FileFault) -> Result<()> {
         let edits = self.plan_damage(fault).await?;
         for edit in &edits {
@@ -374,13 +386,7 @@ impl Story<'_> {
         let edit = edits.first().context("not-applied: no segment is closed")?;
         edit.apply(&self.cluster.data(self.victim))?;
         operator.reassign(TRANSFERS, &[id]).await?;
-        eventually(SETTLE, async || {
-            let (_, image) = self.cluster.active()?;
-            let is_moving = image.partitions().any(|(_, _, it)| it.is_reassigning());
-            ensure!(!is_moving, "recovers: the reassignment does not complete");
-            Ok(())
-        })
-        .await?;
+        operator.wait_for_reassignments().await?;
         self.check_service().await?;
         operator.reassign(TRANSFERS, &BROKERS).await?;
         self.lead_again().await
@@ -714,7 +720,8 @@ impl Story<'_> {
     /// Checks that all nodes have the same metadata and records, and that the fault did not spread.
     async fn compare_nodes(&self) -> Result<()> {
         self.lab.workload.stop().await?;
-        for machine in MACHINES.into_iter().filter(|it| *it != self.victim) {
+        let may_exit = self.victims.first();
+        for machine in MACHINES.into_iter().filter(|it| Some(it) != may_exit) {
             if let Some(failure) = self.cluster.node(machine).failures.first() {
                 bail!("others-run: {machine} exited: {}", failure.what);
             }
@@ -722,7 +729,7 @@ impl Story<'_> {
         eventually(SETTLE, async || {
             self.lab.operator.check_in_sync()?;
             let (_, image) = self.cluster.active()?;
-            for machine in MACHINES {
+            for machine in self.cluster.members() {
                 ensure!(
                     self.cluster.applied(machine)?.1.digest() == image.digest(),
                     "{machine} has other metadata"

@@ -2,7 +2,7 @@
 //! topic, and a consumer group. Their clients retry, so a fault may delay them but not stop them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +76,7 @@ impl Workload {
     }
 
     pub(super) fn start(self: &Rc<Self>, group: &'static str) {
+        self.is_stopping.set(false);
         for (name, application) in [
             (PAYMENTS, Rc::clone(self).produce().boxed_local()),
             (TRANSFERS, Rc::clone(self).transact().boxed_local()),
@@ -142,7 +143,7 @@ impl Workload {
     }
 
     /// Registers a write, whose key is unique unless one is given.
-    fn record(&self, topic: &'static str, key: Option<&str>) -> (usize, ProducerRecord) {
+    pub(super) fn record(&self, topic: &'static str, key: Option<&str>) -> (usize, ProducerRecord) {
         let writes = &mut self.records.borrow_mut().writes;
         let id = writes.len();
         let key = key.map_or_else(|| id.to_string(), str::to_owned);
@@ -156,17 +157,21 @@ impl Workload {
         (id, record)
     }
 
-    fn resolve(&self, id: usize, offset: i64, outcome: Outcome) {
+    pub(super) fn resolve(&self, id: usize, offset: i64, outcome: Outcome) {
         let write = &mut self.records.borrow_mut().writes[id];
         (write.offset, write.outcome) = (Some(offset), outcome);
     }
 
     pub(super) fn producer(&self) -> Result<Producer> {
+        self.producer_with(producer_config()?)
+    }
+
+    pub(super) fn producer_with(&self, config: ProducerConfig) -> Result<Producer> {
         let partitioner = Box::new(DefaultPartitioner);
         Ok(Producer::over(
             self.network.clone(),
             self.clock.clone(),
-            producer_config()?,
+            config,
             partitioner,
         )?)
     }
@@ -189,6 +194,16 @@ impl Workload {
         self.resolve(id, offset, Outcome::Unknown);
         tracing::info!(id, offset, "wrote the key that will be deleted");
         Ok(Key { id, record })
+    }
+
+    /// Writes one record with `acks=all`.
+    pub(super) async fn write(&self, topic: &'static str) -> Result<()> {
+        let (id, record) = self.record(topic, None);
+        let producer = self.producer()?;
+        let written = tokio::time::timeout(MAX_PAUSE, producer.send(record).await?).await;
+        let written = written.with_context(|| format!("writes-continue: {topic} is stuck"))??;
+        self.resolve(id, written.offset, Outcome::Acked);
+        Ok(())
     }
 
     /// Writes the key's tombstone, and returns its offset.
@@ -306,9 +321,12 @@ impl Workload {
     async fn read_topics(&self, acked: &Records) -> Result<Vec<Read>> {
         let mut consumer =
             Consumer::over(self.network.clone(), self.clock.clone(), consumer_config()?);
-        consumer.assign(TOPICS.map(|topic| (TopicPartition::new(topic, 0), StartAt::Beginning)));
+        let written = acked.writes.iter().map(|write| write.topic);
+        let topics: BTreeSet<_> = written.chain(TOPICS).collect();
+        let partitions = topics.iter().map(|topic| TopicPartition::new(*topic, 0));
+        consumer.assign(partitions.map(|partition| (partition, StartAt::Beginning)));
         let (began, mut reads) = (Instant::now(), Vec::new());
-        for topic in TOPICS {
+        for topic in topics {
             let (partition, end) = (TopicPartition::new(topic, 0), acked.end(topic));
             while let position = consumer.position(&partition)?
                 && position < Some(end)

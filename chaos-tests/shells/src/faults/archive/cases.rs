@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::lab::{ArchiveLab, FOUNDER, tiered};
-use super::mixed;
+use super::{innocent, mixed};
 use crate::cluster::{BROKERS, CONTROLLERS, Cluster, Machine, QUORUM_PORT};
 use crate::faults::operator::SETTLE;
 use crate::faults::setup::MACHINES;
@@ -41,6 +41,12 @@ pub(in crate::faults) enum ArchiveFault {
     /// All controllers are lost, and one replica's `remote-log-checkpoint`.
     QuorumLost(RecoverySource),
     Mixed,
+    /// A topic is restored onto file systems without hard links.
+    NoHardLinks,
+    /// More is restored than the disks can hold.
+    RefillsTooLarge,
+    /// The controllers' clocks are ahead of a tiered topic's retention for some seconds.
+    ClocksAhead,
 }
 
 pub(in crate::faults) fn all() -> Vec<(String, ArchiveFault)> {
@@ -77,6 +83,13 @@ pub(in crate::faults) fn all() -> Vec<(String, ArchiveFault)> {
             ArchiveFault::QuorumLost(source),
         ));
     }
+    for (name, fault) in [
+        ("no-hard-links", ArchiveFault::NoHardLinks),
+        ("refills-too-large", ArchiveFault::RefillsTooLarge),
+        ("clocks-ahead", ArchiveFault::ClocksAhead),
+    ] {
+        faults.push((format!("innocent/{name}"), fault));
+    }
     // A case's seed depends on its name.
     faults.extend((1..=6).map(|run| (format!("mixed/{run}"), ArchiveFault::Mixed)));
     faults
@@ -87,7 +100,17 @@ pub(in crate::faults) async fn run(
     cluster: Rc<Cluster>,
     fault: ArchiveFault,
 ) -> Result<Option<Duration>> {
-    let lab = ArchiveLab::start(cluster, &[]).await?;
+    for broker in BROKERS.map(Machine::Broker) {
+        cluster.node(broker).disk.has_links = !matches!(fault, ArchiveFault::NoHardLinks);
+    }
+    let settings: &[_] = match fault {
+        // The refills must take long enough to overlap.
+        ArchiveFault::RefillsTooLarge => {
+            &[("remote.log.manager.fetch.max.bytes.per.second", "20000")]
+        }
+        _ => &[],
+    };
+    let lab = ArchiveLab::start(cluster, settings).await?;
     let mut story = Story {
         lab: &lab,
         written: Vec::new(),
@@ -95,6 +118,11 @@ pub(in crate::faults) async fn run(
     };
     match fault {
         ArchiveFault::Mixed => return Box::pin(mixed::run(&lab)).await.map(|()| None),
+        ArchiveFault::NoHardLinks => return innocent::no_hard_links(&lab).await.map(|()| None),
+        ArchiveFault::RefillsTooLarge => {
+            return innocent::refills_too_large(&lab).await.map(|()| None);
+        }
+        ArchiveFault::ClocksAhead => story.clocks_ahead().await,
         ArchiveFault::Objects(kind, damage) => story.damaged_objects(kind, damage).await,
         ArchiveFault::Store { error, only_leader } => story.failing_store(error, only_leader).await,
         ArchiveFault::QuorumLost(source) => story.lost_quorum(source).await,
@@ -214,6 +242,20 @@ impl Story<'_> {
         }
         lab.clear_faults();
         lab.operator.wait_until_healthy(3 * SETTLE).await
+    }
+
+    async fn clocks_ahead(&mut self) -> Result<()> {
+        const DAY_MS: i64 = 86_400_000;
+        self.prepare().await?;
+        let week = json!({ "retention.ms": (7 * DAY_MS).to_string() });
+        self.lab.operator.set_configs(PAYMENTS, &week).await?;
+        for days in [10, -10] {
+            for controller in CONTROLLERS.map(Machine::Controller) {
+                self.lab.cluster.node(controller).step_clock(days * DAY_MS);
+            }
+            sleep(2 * PATIENCE).await;
+        }
+        Ok(())
     }
 
     async fn lost_quorum(&mut self, source: RecoverySource) -> Result<()> {

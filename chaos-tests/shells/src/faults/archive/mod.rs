@@ -5,6 +5,7 @@ pub(super) mod cases;
 mod disaster_tests;
 #[cfg(test)]
 mod finishing_tests;
+mod innocent;
 mod lab;
 #[cfg(test)]
 mod load_tests;
