@@ -1,6 +1,6 @@
 //! The soak's applications. Each stock client runs the same ones in a process of its own
-//! (`conformance/python/soak.py`), and a worker of the ordered queue. What the clients tell
-//! them goes into the history, and so does a final read of each topic.
+//! (`conformance/python/soak.py`), and a worker of the ordered queue. The Rust client writes with
+//! `acks=1`. What the clients tell them goes into the history, and so does a final read of each topic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use self::clicks::Clicks;
 use self::family::Family;
 use super::lab::{Lab, SETTLE};
 use super::queue;
@@ -17,6 +18,7 @@ use super::stock::{self, Login};
 use crate::workload::{Stream, Writing};
 use kuorum_checks::history::{Booking, Event, History};
 
+pub mod clicks;
 pub(super) mod exceptions;
 mod family;
 mod final_reads;
@@ -61,6 +63,7 @@ pub struct Applications {
     families: Vec<Family>,
     workers: Vec<ShareWorker>,
     payments: Writing,
+    pub clicks: Clicks,
     history: History,
 }
 
@@ -86,6 +89,7 @@ impl Applications {
             families,
             workers,
             payments,
+            clicks: Clicks::start(lab).await?,
             history: lab.history.clone(),
         };
         eventually(async || {
@@ -103,7 +107,7 @@ impl Applications {
     /// # Errors
     /// If one has died, or has met a fatal error that is not a listed exception.
     pub fn progress(&self) -> Result<BTreeMap<String, u64>> {
-        let mut progress = BTreeMap::new();
+        let mut progress = BTreeMap::from([("rust clicks".to_owned(), self.clicks.progress())]);
         for family in &self.families {
             progress.extend(family.progress()?);
         }
@@ -142,7 +146,15 @@ impl Applications {
     /// The topics that the applications write.
     #[must_use]
     pub fn topics(&self) -> Vec<&'static str> {
-        vec![ORDERS, EVENTS, ACCOUNTS, LEDGER, TABLE, queue::TOPIC]
+        vec![
+            ORDERS,
+            EVENTS,
+            ACCOUNTS,
+            LEDGER,
+            TABLE,
+            queue::TOPIC,
+            clicks::TOPIC,
+        ]
     }
 
     /// Adds a partition to the transfers' topic, unless that has reached its limit.
@@ -173,6 +185,7 @@ impl Applications {
     }
 
     async fn drain(mut self, lab: &Lab) -> Result<()> {
+        let clicks = self.clicks.stop().await?;
         for family in &mut self.families {
             family.stop_writers().await?;
         }
@@ -195,7 +208,7 @@ impl Applications {
         for family in self.families {
             family.stop().await?;
         }
-        Ok(())
+        clicks.check(lab).await
     }
 }
 

@@ -263,6 +263,18 @@ impl Faults {
         network.mend(host, CLIENTS_HOST)
     }
 
+    /// Limits the bits a second that a host sends from `port`. `None` lifts the limit.
+    ///
+    /// # Errors
+    /// When the nodes are not hosts.
+    pub fn limit_bandwidth(&self, host: i32, port: u16, limit: Option<u64>) -> Result<()> {
+        self.note("limited", &format!("{host}:{port}"), limit.is_some());
+        match limit {
+            Some(bits_per_second) => self.hosts()?.limit_bandwidth(host, port, bits_per_second),
+            None => self.hosts()?.lift_limit(host),
+        }
+    }
+
     /// Cuts or mends every link between the two sites. Clients reach both sites throughout.
     ///
     /// # Errors

@@ -92,6 +92,37 @@ impl Network {
         ip(&format!("-n {name} neigh del {address} dev eth0"))
     }
 
+    /// Limits what a host sends from `port`, with a queue of about a second. Needs `tc`.
+    ///
+    /// # Errors
+    /// If `tc` fails.
+    pub fn limit_bandwidth(&self, host: i32, port: u16, bits_per_second: u64) -> Result<()> {
+        let queue_bytes = bits_per_second / 8;
+        for words in [
+            "qdisc add dev eth0 root handle 1: htb".to_owned(),
+            format!("class add dev eth0 parent 1: classid 1:1 htb rate {bits_per_second}bit"),
+            format!("qdisc add dev eth0 parent 1:1 bfifo limit {queue_bytes}"),
+            format!(
+                "filter add dev eth0 parent 1: protocol ip u32 match ip sport {port} 0xffff flowid 1:1"
+            ),
+        ] {
+            self.tc(host, &words)?;
+        }
+        Ok(())
+    }
+
+    /// Ends [`Self::limit_bandwidth`].
+    ///
+    /// # Errors
+    /// If `tc` fails.
+    pub fn lift_limit(&self, host: i32) -> Result<()> {
+        self.tc(host, "qdisc del dev eth0 root")
+    }
+
+    fn tc(&self, host: i32, words: &str) -> Result<()> {
+        ip(&format!("netns exec {} tc {words}", self.namespace(host)))
+    }
+
     /// Aborts a host's connections with the clients, which discards what it has not delivered.
     ///
     /// # Errors

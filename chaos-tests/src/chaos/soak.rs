@@ -1,4 +1,5 @@
-//! `make soak`: applications on stock clients run through seeded rounds of faults and operations.
+//! `make soak`: applications on stock clients run through seeded rounds of faults, overload and
+//! operations.
 //!
 //! After each round, every application must make progress within a minute, no node may
 //! have exited, and health must clear. The checkers judge the history at the end.
@@ -6,6 +7,7 @@
 mod health;
 mod injection;
 mod operations;
+mod overload;
 mod schedule;
 mod system_tests;
 
@@ -30,6 +32,8 @@ const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// How long any step may take before the run is given up.
 const STEP_TIMEOUT: Duration = Duration::from_secs(150);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a record that was acknowledged before a round may take to reach the followers.
+const REPLICATION_MS: f64 = 2_000.0;
 /// Health reports this for uncommitted records too, if a restarted replica had to lead alone.
 const TRUNCATED: &str = "COMMITTED_RECORDS_TRUNCATED";
 
@@ -93,7 +97,12 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
         let round = schedule.next_round();
         let name = format!("round {number} ({round})");
         report(lab, &name);
+        let began_ms = lab.history.now();
         let result = soak.run_round(&round).await;
+        if round.may_lose_a_leader() {
+            let period = began_ms - REPLICATION_MS..lab.history.now();
+            soak.applications.clicks.excuse(period);
+        }
         let is_fatal = result.is_err();
         for violation in result.unwrap_or_else(|error| vec![format!("{error:#}")]) {
             report(lab, &format!("  {violation}"));
@@ -163,7 +172,7 @@ impl Soak<'_> {
 
         let mut violations = self.health.false_reports(round);
         violations.extend(late);
-        if round.faults.is_empty() {
+        if round.is_routine() {
             let mut aborts = self.applications.forced_aborts().split_off(earlier_aborts);
             let is_roll = round.operation == Operation::Roll;
             aborts.retain(|abort| exceptions::is_avoidable(abort, is_roll));
@@ -185,7 +194,14 @@ impl Soak<'_> {
                     .map(|fault| scope.spawn(move || injection::inject(lab, fault, topics)))
                     .collect();
                 let operation = operations::operate(lab, round, &self.applications);
-                let operated = Handle::current().block_on(operation);
+                let operated = Handle::current().block_on(async {
+                    match round.overload {
+                        Some(burst) => {
+                            overload::run(lab, &self.applications, burst, operation).await
+                        }
+                        None => operation.await,
+                    }
+                });
                 let mut damaged = Vec::new();
                 for thread in threads {
                     damaged.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic))?);

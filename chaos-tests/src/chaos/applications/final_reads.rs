@@ -103,7 +103,7 @@ pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
 }
 
 /// Reads up to the high watermarks, so a transaction that stays open is an error.
-async fn read_committed(lab: &Lab, topic: &str) -> Result<Vec<ConsumerRecord>> {
+pub(super) async fn read_committed(lab: &Lab, topic: &str) -> Result<Vec<ConsumerRecord>> {
     let config = lab.bootstrap().consumer()?;
     let mut consumer = Consumer::new(config.with("isolation.level", "read_committed")?);
     let ends = end_offsets(lab, topic).await?;

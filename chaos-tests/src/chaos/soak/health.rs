@@ -24,6 +24,8 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         | "SHARE_GROUPS_UNKNOWN"
         | "UNDER_REPLICATED_PARTITIONS"
         | "REPLICAS_COPYING" => true,
+        // Restore points and workers' acknowledgements wait for the followers.
+        "ARCHIVE_BEHIND" | "SHARE_LOCKS_EXPIRING" if round.overload.is_some() => true,
         "NO_ACTIVE_CONTROLLER"
         | "CONTROLLERS_UNREACHABLE"
         | "VOTERS_BEHIND"
@@ -36,11 +38,11 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         // A newly active controller moves no replicas until it has heard from enough brokers.
         "BALANCER_BLOCKED" if node_is_away && sample == "TOO_MANY_BROKERS_OUT" => true,
         "UNDER_MIN_ISR_PARTITIONS"
-        | "LEADERLESS_PARTITIONS"
         | "BALANCER_BLOCKED"
         | "STUCK_GROUPS"
         | "SHARE_DELIVERY_FAILING"
-        | "DEAD_LETTERS_FAILING" => !round.faults.is_empty(),
+        | "DEAD_LETTERS_FAILING" => !round.is_routine(),
+        "LEADERLESS_PARTITIONS" => !round.faults.is_empty(),
         // The other nodes cannot tell a frozen process from one whose packets are dropped.
         "BROKER_UNREACHABLE"
         | "BROKER_LINK_DOWN"
@@ -186,9 +188,29 @@ mod tests {
             let round = Round {
                 operation,
                 faults: fault.into_iter().collect(),
+                overload: None,
                 seed: 0,
             };
             assert_eq!(explains(&round, code, ""), is_explained, "{round}: {code}");
+        }
+    }
+
+    #[test]
+    fn overload_explains_lag_but_no_broken_broker() {
+        let round = Round {
+            operation: Operation::Move,
+            faults: Vec::new(),
+            overload: Some(Duration::from_secs(5)),
+            seed: 0,
+        };
+        for (code, expected) in [
+            ("UNDER_MIN_ISR_PARTITIONS", true),
+            ("REPLICATION_STALLED", false),
+            ("BROKER_UNREACHABLE", false),
+            ("FENCED_BROKERS", false),
+            ("LEADERLESS_PARTITIONS", false),
+        ] {
+            assert_eq!(explains(&round, code, ""), expected, "{code}");
         }
     }
 
@@ -202,6 +224,7 @@ mod tests {
             let round = Round {
                 operation: Operation::Move,
                 faults: vec![fault(kind, target)],
+                overload: None,
                 seed: 0,
             };
             assert_eq!(explains(&round, "EVEN_VOTERS", ""), expected, "{round}");
@@ -218,6 +241,7 @@ mod tests {
             let round = Round {
                 operation,
                 faults: Vec::new(),
+                overload: None,
                 seed: 0,
             };
             let is_explained = explains(&round, "BALANCER_BLOCKED", sample);

@@ -3,6 +3,7 @@
 //! Invariant: a round destroys data on at most one node, and its faults hit different hosts.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -16,6 +17,10 @@ pub(super) const BROKERS: [i32; 4] = [1, 2, 3, 4];
 pub(super) const CONTROLLERS: [i32; 3] = [1, 2, 3];
 /// One round in so many has no fault, so that the operation alone is judged.
 const ROUTINE_EVERY: usize = 4;
+/// A round of overload follows so many others.
+const OVERLOAD_AFTER: usize = 5;
+/// The seconds of a burst. After the longer ones, followers leave the ISR.
+const BURST_SECONDS: RangeInclusive<u64> = 5..=15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -80,6 +85,9 @@ impl Operation {
 pub(super) struct Round {
     pub operation: Operation,
     pub faults: Vec<Fault>,
+    /// How long producers write faster than the brokers can replicate. The operation follows the
+    /// burst, and such a round has no faults.
+    pub overload: Option<Duration>,
     /// Selects the operation's partitions and brokers.
     pub seed: u64,
 }
@@ -87,6 +95,21 @@ pub(super) struct Round {
 impl Round {
     pub(super) fn has(&self, kind: FaultKind) -> bool {
         self.faults.iter().any(|fault| fault.kind == kind)
+    }
+
+    /// Whether the round has neither faults nor overload.
+    pub(super) fn is_routine(&self) -> bool {
+        self.faults.is_empty() && self.overload.is_none()
+    }
+
+    /// Whether a leader may die, be cut off or find its log damaged, and so be replaced before its
+    /// followers have all of its records. Without controllers, a broker stops without a successor.
+    pub(super) fn may_lose_a_leader(&self) -> bool {
+        let is_broker = |process: &Process| matches!(process, Process::Broker(_));
+        self.faults.iter().any(|fault| {
+            fault.kind != FaultKind::LoseResponses
+                && (self.operation == Operation::Roll || fault.targets.iter().any(is_broker))
+        })
     }
 
     /// Whether `process` can be stopped without interfering with this round's faults.
@@ -104,6 +127,9 @@ impl Round {
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.operation)?;
+        if let Some(burst) = self.overload {
+            write!(f, "; overload for {burst:?}")?;
+        }
         for fault in &self.faults {
             let targets: Vec<String> = fault.targets.iter().map(Process::to_string).collect();
             let (kind, duration) = (fault.kind, fault.duration);
@@ -121,6 +147,10 @@ pub(super) struct Schedule {
     kinds: Vec<FaultKind>,
     unused_faults: Vec<FaultKind>,
     unused_operations: Vec<Operation>,
+    /// Rounds of overload have their own random numbers, and are not counted in `rounds`.
+    overload_rng: StdRng,
+    is_overload_due: bool,
+    unused_under_overload: Vec<Operation>,
 }
 
 impl Schedule {
@@ -131,6 +161,9 @@ impl Schedule {
             kinds: FaultKind::ALL.to_vec(),
             unused_faults: Vec::new(),
             unused_operations: Vec::new(),
+            overload_rng: StdRng::seed_from_u64(!seed),
+            is_overload_due: false,
+            unused_under_overload: Vec::new(),
         }
     }
 
@@ -140,10 +173,15 @@ impl Schedule {
     }
 
     pub(super) fn next_round(&mut self) -> Round {
+        if std::mem::take(&mut self.is_overload_due) {
+            return self.overload();
+        }
         self.rounds += 1;
+        self.is_overload_due = self.rounds.is_multiple_of(OVERLOAD_AFTER);
         let mut round = Round {
             operation: draw(&mut self.unused_operations, &Operation::ALL, &mut self.rng),
             faults: Vec::new(),
+            overload: None,
             seed: self.rng.random(),
         };
         if self.rounds.is_multiple_of(ROUTINE_EVERY) {
@@ -157,6 +195,22 @@ impl Schedule {
             }
         }
         round
+    }
+
+    fn overload(&mut self) -> Round {
+        let rng = &mut self.overload_rng;
+        let operation = draw(&mut self.unused_under_overload, &Operation::ALL, rng);
+        let seconds = match operation {
+            // A shutdown waits for the followers only until `controlled.shutdown.timeout.ms`.
+            Operation::Roll => *BURST_SECONDS.start(),
+            _ => rng.random_range(BURST_SECONDS),
+        };
+        Round {
+            operation,
+            faults: Vec::new(),
+            overload: Some(Duration::from_secs(seconds)),
+            seed: rng.random(),
+        }
     }
 
     /// Returns `None` if no fault of this kind fits beside those of `round`.
@@ -215,9 +269,9 @@ mod tests {
     }
 
     #[test]
-    fn ten_rounds_have_every_fault_and_operation_and_one_without_faults() {
+    fn eleven_rounds_have_every_fault_and_operation_overload_and_routine() {
         for seed in 0..200 {
-            let rounds = rounds(seed, 10);
+            let rounds = rounds(seed, 11);
             for kind in FaultKind::ALL {
                 let occurs = rounds.iter().any(|round| round.has(kind));
                 assert!(occurs, "seed {seed}: {kind:?}");
@@ -226,7 +280,37 @@ mod tests {
                 let occurs = rounds.iter().any(|round| round.operation == operation);
                 assert!(occurs, "seed {seed}: {operation:?}");
             }
-            assert!(rounds.iter().any(|round| round.faults.is_empty()));
+            assert!(rounds.iter().any(Round::is_routine));
+            assert!(rounds.iter().any(|round| round.overload.is_some()));
+        }
+    }
+
+    #[test]
+    fn only_faults_excuse_the_loss_of_a_leaders_records() {
+        use FaultKind::{CutLinks, Kill, LoseResponses};
+        let (broker, controller) = (Process::Broker(1), Process::Controller(1));
+        for (operation, fault, expected) in [
+            (Operation::Roll, None, false),
+            (Operation::Move, Some((Kill, broker)), true),
+            (Operation::Move, Some((CutLinks, broker)), true),
+            (Operation::Roll, Some((LoseResponses, broker)), false),
+            (Operation::Move, Some((Kill, controller)), false),
+            (Operation::Roll, Some((Kill, controller)), true),
+        ] {
+            let faults = fault.map(|(kind, target)| Fault {
+                kind,
+                targets: vec![target],
+                delay: Duration::ZERO,
+                duration: Duration::ZERO,
+                seed: 0,
+            });
+            let round = Round {
+                operation,
+                faults: faults.into_iter().collect(),
+                overload: None,
+                seed: 0,
+            };
+            assert_eq!(round.may_lose_a_leader(), expected, "{round}");
         }
     }
 
