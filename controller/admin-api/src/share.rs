@@ -22,8 +22,8 @@ pub struct ShareProgress {
     pub in_flight: Option<u64>,
     /// The keys whose oldest unfinished record has failed, and must be retried or skipped.
     pub blocked_keys: u64,
-    /// Those of `blocked_keys` whose record workers have released, and that are still retried at
-    /// the longest backoff.
+    /// Those of `blocked_keys` whose record workers have released, and that are still retried
+    /// after each backoff.
     #[serde(default)]
     pub retrying_keys: u64,
     /// The records whose lock expired while their member was connected. The leader counts them
@@ -56,7 +56,7 @@ pub struct BlockedRecord {
     pub deliveries: i16,
     /// Whether a member rejected the record. Otherwise it reached the delivery limit.
     pub rejected: bool,
-    /// Whether the record is still retried at the longest backoff.
+    /// Whether the record is still retried after each backoff.
     #[serde(default)]
     pub retrying: bool,
     /// The start of the record's key, as text or as `0x` and hexadecimal digits. It is `null` if the

@@ -51,6 +51,8 @@ pub struct SharePartition {
     letters_from: Offset,
     /// The most records that each member of an ordered group may hold, once its locks have expired.
     member_limits: BTreeMap<Arc<str>, usize>,
+    /// How many polls may go to retries beyond the limit before the other heads get one.
+    retry_polls: u8,
     incidents: Incidents,
 }
 

@@ -60,7 +60,7 @@ pub enum Ordering {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
     /// The record holds back its key until an operator retries or skips it. One that workers
-    /// have released is also retried at the longest backoff.
+    /// have released is also retried after each backoff.
     Block,
     /// The key continues, after the dead letter if the group has a topic for them.
     Skip,

@@ -230,6 +230,7 @@ impl SharePartition {
                 }
             }
             _ => {
+                self.end_turn_of_retries(first);
                 let policy = self.failure_policy();
                 self.change_failed(first, last, |span| {
                     span.release(Ending::Released, policy, now.monotonic)

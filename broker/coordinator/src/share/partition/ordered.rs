@@ -10,6 +10,10 @@ use super::span::Span;
 use super::types::{Acquired, Batch, Isolation, Ticket};
 use super::window::ranges_of;
 
+/// A retry has a poll of its own, while one poll can take hundreds of other records. So retries
+/// need most polls to catch up after an outage.
+const RETRY_POLLS: u8 = 4;
+
 impl SharePartition {
     /// Learns the keys in `batches` until the window is full. They must be the log's consecutive
     /// batches from `from` on, which is an earlier result of [`Self::next_read`].
@@ -71,11 +75,12 @@ impl SharePartition {
         heads
     }
 
-    /// Returns the head that is due for a poll of its own. Records beyond the limit come after all
-    /// others, so that they do not slow down the keys that work.
+    /// Returns the head that is due for a poll of its own. Records beyond the limit take turns
+    /// with the ordinary heads, so that neither kind starves the other.
     fn next_last_delivery(&self, isolation: Isolation) -> Option<Offset> {
         let heads = self.window.available_heads();
-        let retrying = heads.retrying.first().filter(|_| heads.ordinary.is_empty());
+        let is_their_turn = self.retry_polls > 0 || heads.ordinary.is_empty();
+        let retrying = heads.retrying.first().filter(|_| is_their_turn);
         let offset = *heads.last.first().or(retrying)?;
         self.window
             .get(offset)?
@@ -90,6 +95,9 @@ impl SharePartition {
         let mut ranges = Vec::new();
         for &offset in offsets {
             let available = self.free_locks() > 0 && self.window.available_heads().contains(offset);
+            if available {
+                self.count_poll(offset);
+            }
             if available
                 || self
                     .window
@@ -107,6 +115,25 @@ impl SharePartition {
             self.delivery_ticket()
         };
         Acquired { ranges, ticket }
+    }
+
+    /// Notes which kind of head a poll gets.
+    fn count_poll(&mut self, head: Offset) {
+        let heads = self.window.available_heads();
+        if heads.ordinary.contains(&head) {
+            self.retry_polls = RETRY_POLLS;
+        } else if heads.retrying.contains(&head) {
+            self.retry_polls = self.retry_polls.saturating_sub(1);
+        }
+    }
+
+    /// Gives the next poll to the ordinary heads if a retry is released again, so that records
+    /// which keep failing take at most half of a worker's polls.
+    pub(super) fn end_turn_of_retries(&mut self, released: Offset) {
+        let span = self.window.get(released);
+        if span.is_some_and(|span| self.window.limit().is_retrying(span)) {
+            self.retry_polls = 0;
+        }
     }
 
     /// Pauses the keys of the records that were sent to `member` again while it held their lock.

@@ -216,7 +216,10 @@ impl Span {
         let backoff = match ending {
             // Workers release everything during an outage, which must heal without an operator.
             Ending::Released if is_at_limit && policy.limit.blocks && !self.removed => {
-                policy.backoff_max
+                match policy.backoff.is_zero() {
+                    true => policy.backoff_max,
+                    false => policy.backoff_after(self.attempts),
+                }
             }
             _ if is_at_limit => return self.fail(Cause::DeliveryLimit, policy),
             Ending::Closed => Duration::ZERO,

@@ -105,6 +105,7 @@ impl SharePartition {
             recheck_from: None,
             letters_from: Offset::ZERO,
             member_limits: BTreeMap::new(),
+            retry_polls: 0,
             incidents: Incidents::default(),
         };
         partition

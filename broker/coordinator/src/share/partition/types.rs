@@ -166,7 +166,7 @@ pub struct BlockedRecord {
     pub offset: Offset,
     pub delivery_count: i16,
     pub cause: Cause,
-    /// Whether it is still delivered at the longest backoff.
+    /// Whether it is still delivered after each backoff.
     pub retrying: bool,
     /// The later records of its key within the window.
     pub waiting: u64,

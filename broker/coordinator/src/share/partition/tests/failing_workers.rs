@@ -144,7 +144,7 @@ fn is_retrying(queue: &Queue) -> Option<bool> {
 }
 
 #[test]
-fn a_released_record_is_reported_at_its_limit_and_retried_after_fresh_ones() {
+fn a_released_record_is_reported_at_its_limit_and_still_retried() {
     let mut queue = retrying(defaults);
     queue.wait(59_999);
     assert_eq!(
@@ -152,9 +152,6 @@ fn a_released_record_is_reported_at_its_limit_and_retried_after_fresh_ones() {
         ("", Some(true))
     );
     queue.wait(1);
-    queue.log += " b";
-    assert_eq!(queue.fetch("m", 9), "2");
-    queue.ack("m", 2, 2, ACCEPT);
     queue.fail_over();
     assert_eq!(
         (queue.fetch("m", 9).as_str(), is_retrying(&queue)),
@@ -165,6 +162,83 @@ fn a_released_record_is_reported_at_its_limit_and_retried_after_fresh_ones() {
         (queue.fetch("m", 9).as_str(), is_retrying(&queue)),
         ("1", None)
     );
+}
+
+#[test]
+fn the_backoff_keeps_doubling_beyond_the_limit() {
+    let mut queue = Queue::ordered("a", |settings| {
+        (settings.delivery_limit, settings.retry_backoff) = (2, Duration::from_secs(10));
+    });
+    assert_eq!(queue.fetch("m", 9), "0");
+    for (seconds, delivery) in [(10, "0x2"), (20, "0x3"), (40, "0x4"), (60, "0x5")] {
+        queue.ack("m", 0, 0, RELEASE);
+        queue.wait(seconds * 1_000 - 1);
+        assert_eq!(queue.fetch("m", 9), "");
+        queue.wait(1);
+        assert_eq!(queue.fetch("m", 9), delivery);
+    }
+}
+
+#[test]
+fn retries_and_new_records_take_turns() {
+    // How the worker answers retries, and whether each poll has a retry or new records.
+    for (answer, expected) in [(ACCEPT, "rrrrnrrnn"), (RELEASE, "rnrnrnrnr")] {
+        let mut queue = Queue::ordered("abcdef", |settings| settings.delivery_limit = 2);
+        while let [first, .., last] | [first @ last] = offsets(&queue.acquire("m", 9))[..] {
+            queue.ack("m", first, last, RELEASE);
+        }
+        queue.wait(60_000);
+        let polls = ('A'..='I').map(|key| {
+            queue.log += &format!(" {key}");
+            let poll = offsets(&queue.acquire("m", 9));
+            let (kind, letter) = if poll[0] < 6 {
+                (answer, 'r')
+            } else {
+                (ACCEPT, 'n')
+            };
+            assert!(letter == 'n' || poll.len() == 1, "{poll:?}");
+            queue.ack("m", poll[0], poll[poll.len() - 1], kind);
+            letter
+        });
+        assert_eq!(String::from_iter(polls), expected);
+    }
+}
+
+// Retries used to wait for a poll without new records, which never came.
+#[test]
+fn a_queue_with_steady_traffic_catches_up_within_a_minute_after_an_outage() {
+    const POLL_MS: u64 = 100;
+    const RECORDS_PER_POLL: i64 = 5;
+    const OUTAGE_POLLS: i64 = 250;
+    // The first row has the defaults of an ordered group.
+    for row @ (backoff_ms, backoff_max_ms) in [(1_000, 60_000), (100, 2_000), (0, 1_000)] {
+        let mut queue = Queue::ordered("", |settings| {
+            settings.retry_backoff = Duration::from_millis(backoff_ms);
+            settings.retry_backoff_max = Duration::from_millis(backoff_max_ms);
+        });
+        let mut end = 0;
+        for poll in 0..OUTAGE_POLLS + 600 {
+            let offsets_of_batch = end..end + RECORDS_PER_POLL;
+            let keys = Vec::from_iter(offsets_of_batch.map(|at| (Offset(at), at as u128)));
+            let batch = Batch {
+                first: Offset(end),
+                last: Offset(end + RECORDS_PER_POLL - 1),
+                leader_epoch: queue.epoch,
+                deliverable: true,
+                keys: &keys,
+            };
+            queue.partition.scan(batch.first, &[batch]);
+            end += RECORDS_PER_POLL;
+            let heads = queue.partition.heads("m", 500, 1, Isolation::Poll);
+            let acquired = queue.partition.acquire_heads("m", &heads, queue.now);
+            queue.wait(POLL_MS);
+            let answer = if poll < OUTAGE_POLLS { RELEASE } else { ACCEPT };
+            for range in acquired.ranges {
+                queue.ack("m", range.first.0, range.last.0, answer);
+            }
+        }
+        assert_eq!(queue.stored.start_offset, Offset(end), "{row:?}");
+    }
 }
 
 #[test]
