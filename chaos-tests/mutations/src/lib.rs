@@ -386,6 +386,8 @@ pub enum Mutation {
     ShareForgetsHolders,
     /// A held record gives up its key when it is removed from the log.
     ShareRemovalFreesKey,
+    /// Retention runs before the leader knows which records await their dead letters.
+    ShareRetentionIgnoresStoredState,
     /// A share-partition reads on, however many records are unfinished.
     ShareWindowUnbounded,
     /// A share-partition with nothing to deliver reads its unfinished records again (pulsar#21656).
@@ -578,6 +580,7 @@ impl Mutation {
         Self::ShareDeliversBeforeWrite,
         Self::ShareForgetsHolders,
         Self::ShareRemovalFreesKey,
+        Self::ShareRetentionIgnoresStoredState,
         Self::ShareWindowUnbounded,
         Self::ShareRereadsWhileWaiting,
     ];

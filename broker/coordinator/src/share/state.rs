@@ -6,6 +6,8 @@ use std::sync::Arc;
 use kuorum_protocol::messages::find_coordinator;
 use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
+use super::settings::ShareSettings;
+
 /// A share-partition: one share group's view of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
@@ -183,6 +185,16 @@ impl DeliveryState {
 }
 
 impl StateRange {
+    /// Whether the records have reached the delivery limit by being released, and are still retried.
+    pub fn is_retrying(&self, settings: &ShareSettings) -> bool {
+        settings.blocks()
+            && match self.state {
+                DeliveryState::Available => self.delivery_count >= settings.delivery_limit,
+                DeliveryState::Acquired => self.delivery_count > settings.delivery_limit,
+                _ => false,
+            }
+    }
+
     pub fn new(first: Offset, last: Offset, state: DeliveryState, delivery_count: i16) -> Self {
         Self {
             first,
@@ -224,6 +236,15 @@ impl StateVersion {
 }
 
 impl StoredState {
+    /// Whether a dead letter is due, or will be once retention reaches a blocked record.
+    pub fn owes_letters(&self, settings: &ShareSettings) -> bool {
+        self.ranges.iter().any(|range| {
+            let blocks = range.state == DeliveryState::Blocked || range.is_retrying(settings);
+            range.state == DeliveryState::Archiving
+                || (blocks && settings.dead_letter_topic.is_some())
+        })
+    }
+
     /// Creates a state that no leader has loaded.
     pub fn new(start_offset: Offset) -> Self {
         Self {

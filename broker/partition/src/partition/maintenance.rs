@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::{Now, Offset, Timestamp};
+use kuorum_protocol::{Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
@@ -30,11 +30,17 @@ pub struct Checkpoint {
     pub prepared: Option<RecoveryPoint>,
 }
 
+/// How long retention waits to learn which records have failed in share groups. Without a limit,
+/// an outage of the share coordinators would fill the disks.
+const MAX_HOLD_WAIT: Duration = Duration::from_secs(5 * 60);
+
 /// See [`Partition::hold_retention`].
 #[derive(Debug, Default)]
 pub(super) struct RetentionHold {
     from: Option<Offset>,
     wanted: Option<Offset>,
+    /// Set while any record may have failed.
+    unknown_since: Option<Monotonic>,
 }
 
 impl<D: Dir, T> Partition<D, T> {
@@ -207,10 +213,12 @@ impl<D: Dir, T> Partition<D, T> {
         let expiration = self.log.config().producer_id_expiration_ms;
         self.verifications.expire(now, expiration);
         self.follow_committed_start();
+        let has_waited = |since: &mut Monotonic| now.monotonic.since(*since) >= MAX_HOLD_WAIT;
+        self.retention_hold.unknown_since.take_if(has_waited);
         // A mirror's source or a commit may move the log start instead.
         let moves_start = self.is_leader() && self.has_own_retention() && !self.commits_start();
         let until = match moves_start && is_confirmed {
-            true if self.retention_hold.from.is_some() => {
+            true if self.retention_hold.from.is_some() || self.is_retention_hold_unknown() => {
                 let expired = self.log.expired(now, self.high_watermark);
                 self.limit_retention(
                     expired.map_or(self.log.start_offset(), |(_, deletion)| deletion.end),
@@ -234,8 +242,28 @@ impl<D: Dir, T> Partition<D, T> {
         self.retention_hold.wanted.take()
     }
 
+    /// Makes retention keep all records until [`Self::confirm_retention_hold`], because share groups
+    /// may have stored failures that this broker has not loaded.
+    pub fn await_retention_hold(&mut self, now: Now) {
+        self.retention_hold.unknown_since = Some(now.monotonic);
+    }
+
+    /// Reports that [`Self::hold_retention`] covers the failures of all share groups.
+    pub fn confirm_retention_hold(&mut self) {
+        self.retention_hold.unknown_since = None;
+    }
+
+    /// Whether retention waits for [`Self::confirm_retention_hold`].
+    #[cfg_attr(feature = "mutations", without(ShareRetentionIgnoresStoredState => false))]
+    pub fn is_retention_hold_unknown(&self) -> bool {
+        self.retention_hold.unknown_since.is_some()
+    }
+
     /// Returns how far retention may delete if the records below `wanted` have expired.
     pub fn limit_retention(&mut self, wanted: Offset) -> Offset {
+        if self.is_retention_hold_unknown() {
+            return wanted.min(self.log_start());
+        }
         let Some(from) = self.retention_hold.from.filter(|from| *from < wanted) else {
             return wanted;
         };

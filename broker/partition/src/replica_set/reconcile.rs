@@ -337,6 +337,10 @@ impl<S: Shell> ReplicaSet<S> {
             replica.set_restore(image.restored_log(key.0, key.1), pending);
             replica.set_closed(image.is_closed(key.0), image.offset());
             replica.apply(&assignment, now, fx);
+            let is_elected = partition.leader == Some(self.me) && replica.leader_hint() != before.1;
+            if is_elected && image.dead_letter_groups().next().is_some() {
+                replica.await_retention_hold(now);
+            }
             let end = end_of(replica.log());
             self.unverified
                 .lock()

@@ -1,13 +1,15 @@
 //! The share-partitions that this broker has loaded: one for each share group and partition that
 //! it leads, from the first use until it is idle.
 
+mod retention;
+
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_coordinator::share::partition::{Incidents, Resolution, Status};
 use kuorum_coordinator::share::state::ShareKey;
-use kuorum_partition::replica_set::Key;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_transport::Clock;
@@ -29,10 +31,9 @@ use super::state_client::StateClient;
 use crate::cluster::ClusterServices;
 use crate::config::BrokerConfig;
 use crate::replicas::archive::reader::RemoteReader;
-use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
 
-/// How often retention is told which failed records it must keep.
+/// How often the cache is trimmed, and retention is told which failed records it must keep.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -97,8 +98,8 @@ impl SharePartitions {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut metadata = self.resources.metadata.subscribe();
         let mut tasks = JoinSet::new();
-        let (mut maintenance, mut held, mut cache_charge) =
-            (interval(MAINTENANCE_INTERVAL), Vec::new(), 0);
+        let mut retention = pin!(self.hold_retention());
+        let (mut maintenance, mut cache_charge) = (interval(MAINTENANCE_INTERVAL), 0);
         maintenance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -115,8 +116,8 @@ impl SharePartitions {
                     }
                 }
                 Ok(()) = metadata.changed() => self.follow_metadata(),
+                () = &mut retention => break,
                 _ = maintenance.tick() => {
-                    held = self.hold_retention(held);
                     self.resources.memory.charge(&mut cache_charge, self.resources.cache.trim_oversized());
                 }
             }
@@ -235,44 +236,6 @@ impl SharePartitions {
         let partition = image.partition(key.topic_id, key.partition)?;
         let leads = partition.leader == Some(self.resources.config.node_id);
         (leads && image.share_version() > 0).then_some(partition.leader_epoch)
-    }
-
-    /// Keeps retention from removing failed records before their letters are written, and makes
-    /// those letters due once it waits. Takes and returns the partitions that have a hold.
-    fn hold_retention(&self, previous: Vec<Arc<Hosted>>) -> Vec<Arc<Hosted>> {
-        let mut holds = BTreeMap::<Key, Vec<(Offset, Arc<LedPartition>)>>::new();
-        for partition in self.all() {
-            if let Some(offset) = partition.retention_hold() {
-                holds
-                    .entry(partition.hosted().key())
-                    .or_default()
-                    .push((offset, partition));
-            }
-        }
-        let mut held = Vec::new();
-        for groups in holds.values() {
-            let (hosted, lowest) = (
-                groups[0].1.hosted(),
-                groups.iter().map(|(offset, _)| *offset).min(),
-            );
-            if let Some(end) = hosted
-                .try_with(|log, _| log.hold_retention(lowest))
-                .flatten()
-            {
-                groups
-                    .iter()
-                    .for_each(|(_, partition)| partition.expire_blocked(end));
-            }
-            held.push(Arc::clone(hosted));
-        }
-        // A partition whose lock is taken is tried again next time.
-        let ended = previous
-            .into_iter()
-            .filter(|hosted| !holds.contains_key(&hosted.key()));
-        held.extend(
-            ended.filter(|hosted| hosted.try_with(|log, _| log.hold_retention(None)).is_none()),
-        );
-        held
     }
 
     fn follow_metadata(&self) {

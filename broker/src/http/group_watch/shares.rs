@@ -208,7 +208,7 @@ impl GroupWatch {
     }
 
     /// Makes leaders load the states of this broker that have failed records which are owed a letter.
-    /// Otherwise a new leader would neither write it nor hold retention until a member fetches.
+    /// Otherwise a leader that missed the failure would not write it until a member fetches.
     pub(super) async fn resume_letters(&self) {
         loop {
             self.clock.sleep(LETTER_CHECK_INTERVAL).await;
@@ -217,7 +217,7 @@ impl GroupWatch {
             self.share_state.shards.for_each_loaded(|shard| {
                 for (key, state) in shard.states() {
                     if !state.ranges.is_empty()
-                        && progress::owes_letters(state, &self.share_settings(&key.group))
+                        && state.owes_letters(&self.share_settings(&key.group))
                     {
                         due.push(LiveQuery::new(key, true));
                     }

@@ -574,6 +574,7 @@ const OF_STOCK_CLIENTS: &[Mutation] = &[
     Mutation::EarlierLeadersBatchesForgotten,
     Mutation::InterruptedVerificationAborts,
     Mutation::UnknownPartitionAborts,
+    Mutation::ShareRetentionIgnoresStoredState,
     Mutation::CoordinatorUnconfirmed,
     Mutation::RefusedBatchesAreOvertaken,
     Mutation::StallGrantsNoSession,

@@ -306,6 +306,18 @@ impl MetadataImage {
         })
     }
 
+    /// The groups that have a dead-letter topic.
+    pub fn dead_letter_groups(&self) -> impl Iterator<Item = &str> {
+        let groups = self.configs.range(ConfigResource::Group(String::new())..);
+        groups.filter_map(|(resource, values)| {
+            let topic = values.get(group::DEAD_LETTER_TOPIC)?;
+            match resource {
+                ConfigResource::Group(name) if !topic.is_empty() => Some(name.as_str()),
+                _ => None,
+            }
+        })
+    }
+
     fn describe_file_key(
         &self,
         key: &'static ConfigKey,

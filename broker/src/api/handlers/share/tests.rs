@@ -2,6 +2,7 @@
 
 mod delivery;
 mod ordered;
+mod retention;
 mod sessions;
 
 use std::sync::Arc;

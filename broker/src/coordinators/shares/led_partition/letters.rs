@@ -141,6 +141,11 @@ impl LedPartition {
         Ok(record.as_ref().map(RecordCopy::from))
     }
 
+    /// Whether the group has a dead-letter topic. False until the state is loaded.
+    pub fn writes_letters(&self) -> bool {
+        self.state.lock().settings.dead_letter_topic.is_some()
+    }
+
     /// Returns the lowest offset that retention must keep until its dead letter is written.
     pub fn retention_hold(&self) -> Option<Offset> {
         let letters_fail = self.state.lock().letter_error.is_some();

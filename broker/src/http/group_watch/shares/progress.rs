@@ -4,7 +4,7 @@
 
 use kuorum_admin_api::{BlockedRecord, GroupPartition, ShareProgress, ShareSummary};
 use kuorum_coordinator::share::settings::ShareSettings;
-use kuorum_coordinator::share::state::{Cause, DeliveryState, StateRange, StoredState};
+use kuorum_coordinator::share::state::{Cause, DeliveryState, StoredState};
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp};
 
 use super::live::Live;
@@ -25,24 +25,6 @@ pub(super) struct Stored {
     progress: ShareProgress,
 }
 
-/// Whether the records have reached the delivery limit by being released, and are still retried.
-fn is_retrying(range: &StateRange, settings: &ShareSettings) -> bool {
-    settings.blocks()
-        && match range.state {
-            DeliveryState::Available => range.delivery_count >= settings.delivery_limit,
-            DeliveryState::Acquired => range.delivery_count > settings.delivery_limit,
-            _ => false,
-        }
-}
-
-/// Whether a dead letter is due, or will be once retention reaches a blocked record.
-pub(super) fn owes_letters(state: &StoredState, settings: &ShareSettings) -> bool {
-    state.ranges.iter().any(|range| {
-        let blocks = range.state == DeliveryState::Blocked || is_retrying(range, settings);
-        range.state == DeliveryState::Archiving || (blocks && settings.dead_letter_topic.is_some())
-    })
-}
-
 impl Stored {
     pub fn new(state: &StoredState, settings: &ShareSettings) -> Self {
         let mut stored = Self {
@@ -52,7 +34,7 @@ impl Stored {
         let progress = &mut stored.progress;
         for range in &state.ranges {
             let count = range.last.0 - range.first.0 + 1;
-            let retrying = is_retrying(range, settings);
+            let retrying = range.is_retrying(settings);
             stored.is_active |=
                 retrying || (range.state != DeliveryState::Available && !range.state.is_finished());
             match range.state {
@@ -177,6 +159,8 @@ pub(super) fn stuck(partitions: &[GroupPartition]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use kuorum_coordinator::share::state::StateRange;
+
     use super::*;
 
     #[test]

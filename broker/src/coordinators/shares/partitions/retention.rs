@@ -1,0 +1,188 @@
+//! Keeps retention from removing failed records before their dead letters are written.
+//!
+//! Only a loaded share-partition knows its failed records. So after an election, and after a
+//! share-partition was unloaded, retention waits until the groups' stored states were read and
+//! those that owe a letter are loaded.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use kuorum_coordinator::share::state::{ShareKey, StateVersion};
+use kuorum_metadata::image::configs::SHARE_GROUP_STATE;
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{LeaderEpoch, Now};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::{MAINTENANCE_INTERVAL, SharePartitions};
+use crate::coordinators::group_configs::share_settings;
+use crate::coordinators::shares::led_partition::LedPartition;
+use crate::replicas::hosted::Hosted;
+
+/// For how many partitions the stored states are read at a time.
+const CONCURRENT_SEARCHES: usize = 256;
+
+/// The partitions whose hold may have to change.
+#[derive(Default)]
+struct Holds(BTreeMap<Key, Hold>);
+
+struct Hold {
+    hosted: Arc<Hosted>,
+    /// The share-partitions of the groups that have a dead-letter topic.
+    groups: Vec<Arc<LedPartition>>,
+    /// Set once `groups` has all that owed a letter in this leader epoch.
+    complete_in: Option<LeaderEpoch>,
+}
+
+impl SharePartitions {
+    /// Keeps the partitions' holds current. Runs until dropped.
+    pub(super) async fn hold_retention(&self) {
+        let holds = Mutex::new(Holds::default());
+        tokio::join!(self.update_holds(&holds), self.search_stored_states(&holds));
+    }
+
+    async fn update_holds(&self, holds: &Mutex<Holds>) {
+        loop {
+            sleep(MAINTENANCE_INTERVAL).await;
+            let (mut holds, now) = (holds.lock(), self.resources.clock.now());
+            for group in self.all().into_iter().filter(|it| it.writes_letters()) {
+                holds.of(group.hosted()).add(group);
+            }
+            holds.0.retain(|_, hold| hold.apply(now));
+        }
+    }
+
+    async fn search_stored_states(&self, holds: &Mutex<Holds>) {
+        let mut was_failing = false;
+        loop {
+            sleep(MAINTENANCE_INTERVAL).await;
+            let mut searches = Vec::new();
+            for (hosted, epoch) in self.awaiting_holds() {
+                searches.push(self.search(hosted, epoch, holds));
+            }
+            let results = stream::iter(searches).buffer_unordered(CONCURRENT_SEARCHES);
+            let results: Vec<Result<(), ErrorCode>> = results.collect().await;
+            let mut errors = results.into_iter().filter_map(Result::err);
+            let error = errors.find(|error| *error != ErrorCode::NotLeaderOrFollower);
+            if let Some(error) = error.filter(|_| !was_failing) {
+                warn!(
+                    %error,
+                    "share groups' failed records cannot be loaded; retention waits for up to five minutes"
+                );
+            }
+            was_failing = error.is_some();
+        }
+    }
+
+    /// Returns the partitions that this broker leads and whose retention waits for a search.
+    fn awaiting_holds(&self) -> Vec<(Arc<Hosted>, LeaderEpoch)> {
+        let image = self.resources.metadata.image();
+        // A cluster without such groups does not pay for visiting every replica.
+        if image.dead_letter_groups().next().is_none() {
+            return Vec::new();
+        }
+        let awaiting = self.replicas.all().into_iter().filter_map(|hosted| {
+            let (epoch, leader) = image
+                .partition(hosted.topic_id, hosted.index)
+                .map(|partition| (partition.leader_epoch, partition.leader))?;
+            let awaits = leader == Some(self.resources.config.node_id)
+                && !hosted.hangs()
+                && hosted.try_with(|log, _| log.is_retention_hold_unknown())?;
+            awaits.then_some((hosted, epoch))
+        });
+        awaiting.collect()
+    }
+
+    /// Loads the share-partitions of one partition that owe letters.
+    async fn search(
+        &self,
+        hosted: Arc<Hosted>,
+        epoch: LeaderEpoch,
+        holds: &Mutex<Holds>,
+    ) -> Result<(), ErrorCode> {
+        let mut found = Vec::new();
+        for key in self.keys_with_letters(&hosted) {
+            if Box::pin(self.owes_letters(&key)).await? {
+                found.push(self.current(&key).await?);
+            }
+        }
+        let mut holds = holds.lock();
+        let hold = holds.of(&hosted);
+        found.into_iter().for_each(|group| hold.add(group));
+        hold.complete_in = Some(epoch);
+        hold.apply(self.resources.clock.now());
+        Ok(())
+    }
+
+    fn keys_with_letters(&self, hosted: &Hosted) -> Vec<ShareKey> {
+        let image = self.resources.metadata.image();
+        // Reading a state would create this topic.
+        if image.topic(SHARE_GROUP_STATE).is_none() {
+            return Vec::new();
+        }
+        let groups = image.dead_letter_groups();
+        let keys = groups.map(|group| ShareKey::new(group, hosted.topic_id, hosted.index));
+        keys.collect()
+    }
+
+    /// Reads a stored state without fencing its leader.
+    async fn owes_letters(&self, key: &ShareKey) -> Result<bool, ErrorCode> {
+        let resources = &self.resources;
+        if resources.store.summary(key).await?.version == StateVersion::ABSENT {
+            return Ok(false);
+        }
+        let stored = resources.store.load(key, LeaderEpoch::UNKNOWN).await?;
+        let image = resources.metadata.image();
+        Ok(stored.owes_letters(&share_settings(&resources.config.share, &image, &key.group)))
+    }
+}
+
+impl Holds {
+    fn of(&mut self, hosted: &Arc<Hosted>) -> &mut Hold {
+        let hold = self.0.entry(hosted.key()).or_insert_with(|| Hold {
+            hosted: Arc::clone(hosted),
+            groups: Vec::new(),
+            complete_in: None,
+        });
+        // The replica may have left this broker and returned.
+        hold.hosted = Arc::clone(hosted);
+        hold
+    }
+}
+
+impl Hold {
+    fn add(&mut self, group: Arc<LedPartition>) {
+        if !self.groups.iter().any(|known| Arc::ptr_eq(known, &group)) {
+            self.groups.push(group);
+        }
+    }
+
+    /// Tells retention what to keep, and makes the letters due that it waits for. Returns whether
+    /// this must be repeated.
+    fn apply(&mut self, now: Now) -> bool {
+        let mut groups = self.groups.clone();
+        groups.retain(|group| group.writes_letters());
+        let lowest = groups.iter().filter_map(|it| it.retention_hold()).min();
+        // Only now, because a share-partition that has ended reports no hold.
+        let count = groups.len();
+        groups.retain(|group| !group.has_ended());
+        let wanted = self.hosted.try_with(|log, _| {
+            if groups.len() < count {
+                log.await_retention_hold(now);
+            } else if self.complete_in == Some(log.leader_hint().leader_epoch) {
+                log.confirm_retention_hold();
+            }
+            log.hold_retention(lowest)
+        });
+        // A partition whose lock is taken is tried again next time.
+        let Some(wanted) = wanted else { return true };
+        if let Some(end) = wanted {
+            groups.iter().for_each(|group| group.expire_blocked(end));
+        }
+        (self.groups, self.complete_in) = (groups, None);
+        !self.groups.is_empty()
+    }
+}
