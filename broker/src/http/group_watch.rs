@@ -6,6 +6,7 @@
 //!
 //! Invariant: if a leader does not respond in time, the lag is reported as unknown, never as zero.
 
+mod arrivals;
 mod backlogs;
 mod change;
 mod copy;
@@ -96,6 +97,7 @@ impl GroupWatch {
                 remote: Arc::clone(&services.remote),
                 http,
                 backlogs: Arc::default(),
+                arrivals: Mutex::default(),
             },
             clock: services.clock.clone(),
             coordinators: Arc::clone(&services.coordinators),

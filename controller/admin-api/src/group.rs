@@ -86,7 +86,7 @@ pub struct Group {
     #[serde(default)]
     pub lag_estimated: bool,
     /// An upper bound on the age of the oldest unread record, in milliseconds. The age is computed
-    /// from record timestamps.
+    /// from record timestamps, unless the record is known to have arrived later.
     pub lag_ms: Option<i64>,
     /// The number of partitions excluded from `lag` because their lag is unknown: the leader did
     /// not respond, there are records but no committed offset, or the committed offset is past the

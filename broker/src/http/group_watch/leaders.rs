@@ -12,14 +12,16 @@ use futures_util::{StreamExt, stream};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_metadata::rpc::internal::PATH_OFFSETS;
-use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp};
+use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::{Client, read_body};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::arrivals::Arrivals;
 use super::backlogs::{Backlogs, Pending};
 use crate::cluster::MetadataCache;
 use crate::cluster::peers::post_to;
@@ -89,9 +91,18 @@ pub(super) struct PartitionOffsets {
     /// Whether the cluster has used transactions, whose markers take up offsets.
     #[serde(default)]
     pub may_have_markers: bool,
+    /// A time at which no unread record had arrived yet. The broker that asks adds this.
+    #[serde(skip)]
+    pub absent_at: Option<Timestamp>,
 }
 
 impl PartitionOffsets {
+    /// Returns since when the first unread record has waited: since its timestamp, unless it is
+    /// known to have arrived later.
+    pub fn waiting_since(self) -> Option<Timestamp> {
+        (self.unread_since).map(|stamped| self.absent_at.map_or(stamped, |at| at.max(stamped)))
+    }
+
     /// Returns how many offsets from `next` on have been deleted. A consumer that has read
     /// everything can still be one marker behind.
     pub fn deleted_from(self, next: Offset) -> Option<i64> {
@@ -155,12 +166,13 @@ pub(super) struct Leaders {
     pub remote: Arc<RemoteReader>,
     pub http: Client,
     pub backlogs: Arc<Backlogs>,
+    pub arrivals: Mutex<Arrivals>,
 }
 
 impl Leaders {
     /// Sends each distinct query once to its partition's leader.
     pub async fn ask(&self, queries: &[OffsetsQuery]) -> QueryResults {
-        let image = self.metadata.image();
+        let (image, asked_at) = (self.metadata.image(), self.clock.now());
         let mut led: BTreeMap<BrokerId, Vec<&OffsetsQuery>> = BTreeMap::new();
         // Maps each distinct query to the broker that leads its partition, and to its position in
         // the list of queries for that broker.
@@ -188,10 +200,31 @@ impl Leaders {
             replies[&leader][at / PER_REQUEST].as_ref()?[at % PER_REQUEST]
         };
         let silent = replies.iter().filter(|(_, it)| it.contains(&None));
+        let answered = slots.into_iter().zip(queries);
+        let places = answered
+            .map(|(slot, query)| Some(self.with_arrival(&image, query, place(slot?)?, asked_at)));
         QueryResults {
-            places: slots.into_iter().map(|slot| place(slot?)).collect(),
+            places: places.collect(),
             silent: silent.map(|(leader, _)| *leader).collect(),
         }
+    }
+
+    /// Remembers the partition's end, and adds what its earlier ends say about the unread records.
+    fn with_arrival(
+        &self,
+        image: &MetadataImage,
+        query: &OffsetsQuery,
+        mut place: PartitionOffsets,
+        asked_at: Now,
+    ) -> PartitionOffsets {
+        if let Some(topic) = image.topic(&query.topic) {
+            let (key, mut arrivals) = ((topic.id, query.partition), self.arrivals.lock());
+            arrivals.observe(key, place.end, asked_at.monotonic);
+            let absent_at = query.next.and_then(|next| arrivals.absent_at(key, next));
+            let ago = absent_at.map(|at| asked_at.monotonic.since(at).as_millis() as i64);
+            place.absent_at = ago.map(|millis| Timestamp(asked_at.wall.0 - millis));
+        }
+        place
     }
 
     /// Queries one leader. Returns one result per query, or `None` if the request fails.
@@ -339,6 +372,7 @@ impl Leaders {
                 unread_since: None,
                 at_time,
                 may_have_markers: image.topic(TRANSACTION_STATE).is_some(),
+                absent_at: None,
             };
             let remote = partition.remote_part().filter(|part| {
                 offsets_query.time.is_some() || offsets_query.next.is_some_and(|it| it < part.end)

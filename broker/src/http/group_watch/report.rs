@@ -92,7 +92,7 @@ fn progress(
         unsubscribed,
         lag_ms: match lag {
             Some(0) => Some(0),
-            Some(_) => place.and_then(|place| place.unread_since).map(waits),
+            Some(_) => place.and_then(PartitionOffsets::waiting_since).map(waits),
             None => None,
         },
         past_end: committed
@@ -335,6 +335,25 @@ mod tests {
             unread_since: unread_ms.map(|age| Timestamp(NOW.0 - age)),
             at_time: None,
             may_have_markers: false,
+            absent_at: None,
+        }
+    }
+
+    #[test]
+    fn a_record_waits_since_its_timestamp_or_its_arrival_whichever_is_later() {
+        // The timestamp's age, how long ago the record was still absent, and the expected wait.
+        for row @ (stamped_ms, absent_ms, expected) in [
+            (7_200_000, None, 7_200_000),
+            (7_200_000, Some(15_000), 15_000),
+            (70, Some(15_000), 70),
+        ] {
+            let log = PartitionOffsets {
+                absent_at: absent_ms.map(|age| Timestamp(NOW.0 - age)),
+                ..place(9, Some(stamped_ms))
+            };
+            let summary = Report::new(&overview(&[5], &[]), || Some(log), NOW).summary;
+            assert_eq!(summary.lag_ms, Some(expected), "{row:?}");
+            assert_eq!(summary.stuck.is_some(), absent_ms.is_none(), "{row:?}");
         }
     }
 

@@ -75,29 +75,38 @@ impl Fixture {
         let stop = CancellationToken::new();
         tokio::spawn(Arc::clone(&services.coordinators).run(stop.clone()));
         tokio::spawn(Arc::clone(&watch).run(stop.clone()));
+        let fixture = Self {
+            broker,
+            watch,
+            silence,
+            stop,
+        };
+        fixture.append_two(60_000).await;
+        fixture
+    }
+
+    /// Appends two records to `orders`, whose timestamps have this age.
+    async fn append_two(&self, age_ms: i64) {
+        let services = &self.broker.services;
         let now = services.clock.now();
         let orders = services
             .replicas
             .get(topic_id("orders"), 0)
             .expect("hosted");
-        let mut records = BytesMut::from(&batch_at(now.wall.0 - 60_000, &["a", "b"])[..]);
+        let end = || orders.with(|partition, _| partition.stats().high_watermark);
+        let before = end();
+        let mut records = BytesMut::from(&batch_at(now.wall.0 - age_ms, &["a", "b"])[..]);
         orders
             .with(|partition, fx| partition.append(&mut records, now, fx).map(drop))
             .expect("appended");
         let written = async {
-            while orders.with(|partition, _| partition.stats().high_watermark) < Offset(2) {
+            while end() == before {
                 tokio::task::yield_now().await;
             }
         };
         timeout(Duration::from_secs(30), written)
             .await
             .expect("flushed");
-        Self {
-            broker,
-            watch,
-            silence,
-            stop,
-        }
     }
 
     /// Commits for a group without members, as soon as it is loaded.
@@ -157,6 +166,19 @@ impl Fixture {
         let orders = detail.partitions.iter().find(|at| at.topic == "orders");
         orders.and_then(|at| at.committed_offset)
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_arrive_with_old_timestamps_have_not_waited_since_then() {
+    const TWO_HOURS_MS: i64 = 7_200_000;
+    let fixture = Fixture::open().await;
+    let lag_ms = async || fixture.watch.describe(GROUP).await.unwrap().group.lag_ms;
+    fixture.commit("orders", 2).await;
+    assert_eq!(lag_ms().await, Some(0));
+    fixture.append_two(TWO_HOURS_MS).await;
+    assert!(lag_ms().await.unwrap() < TWO_HOURS_MS / 2);
+    fixture.commit("orders", 0).await;
+    assert!(lag_ms().await.unwrap() >= 60_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,7 +74,7 @@ metric_table! {
         lag: Family<PartitionLabels, Gauge> = "kafka_consumergroup_lag",
             "The end offset minus the committed offset, as in Kafka; not all offsets are records";
         lag_seconds: Family<PartitionLabels, Gauge> = "kafka_consumergroup_lag_seconds",
-            "The age of the oldest unread record, 0 if there is none";
+            "How long the oldest unread record has waited, 0 if there is none";
         sums: Family<TopicLabels, Gauge> = "kafka_consumergroup_lag_sum",
             "The sum of kafka_consumergroup_lag over the partitions of the topic where it is known";
         unknown: Family<TopicLabels, Gauge> = "kafka_consumergroup_unknown_partitions",
@@ -82,7 +82,7 @@ metric_table! {
         unread: Family<TopicLabels, Gauge> = "kuorum_consumergroup_unread_records",
             "Unread records in the partitions of the topic where their number is known";
         unread_age: Family<TopicLabels, Gauge> = "kuorum_consumergroup_unread_age_seconds",
-            "The age of the topic's oldest unread record, 0 if there is none";
+            "How long the topic's oldest unread record has waited, 0 if there is none";
         expired: Family<TopicLabels, Gauge> = "kuorum_consumergroup_expired_offsets",
             "Offsets of the topic that were deleted before the group had read them";
         omitted: Gauge = "kuorum_broker_untold_consumergroup_partitions",

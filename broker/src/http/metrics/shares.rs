@@ -18,7 +18,7 @@ metric_table! {
         members: Family<[(&'static str, String); 1], Gauge> = "kuorum_sharegroup_members", "Members";
         lag: ByTopic = "kuorum_sharegroup_lag", "Unfinished offsets, as in Kafka";
         age: ByTopic = "kuorum_sharegroup_unfinished_age_seconds",
-            "The age of the oldest unfinished record, 0 if there is none";
+            "How long the oldest unfinished record has waited, 0 if there is none";
         waiting: ByTopic = "kuorum_sharegroup_waiting_records", "Records that are neither in flight nor failed";
         in_flight: ByTopic = "kuorum_sharegroup_in_flight_records", "Records that members hold";
         blocked: ByTopic = "kuorum_sharegroup_blocked_keys", "Keys that wait for a retry or skip";

@@ -88,6 +88,8 @@ pub(super) fn partition(
     let lag = stored.as_ref().zip(log).and_then(|(it, log)| it.lag(log));
     let since = log.and_then(|it| it.unread_since).filter(|_| lag > Some(0));
     let age = since.map(|since| now.millis_since(since).max(0));
+    let waiting_since = since.and(log).and_then(PartitionOffsets::waiting_since);
+    let wait = waiting_since.map(|since| now.millis_since(since).max(0));
     let share = stored.map(|Stored { mut progress, .. }| {
         let failed = progress.blocked_keys + progress.pending_dead_letters;
         let in_flight = live.as_ref().map(|it| it.in_flight);
@@ -119,7 +121,7 @@ pub(super) fn partition(
         log_start_offset: log.map(|it| it.start.0),
         end_offset: log.map(|it| it.end.0),
         lag,
-        lag_ms: if lag == Some(0) { Some(0) } else { age },
+        lag_ms: if lag == Some(0) { Some(0) } else { wait },
         past_end: start.zip(log).is_some_and(|(start, log)| start > log.end),
         share,
         ..GroupPartition::default()
@@ -192,6 +194,7 @@ mod tests {
                 unread_since: Some(Timestamp(900)),
                 at_time: None,
                 may_have_markers: false,
+                absent_at: Some(Timestamp(990)),
             });
             let live = held.map(|in_flight| Live {
                 in_flight,
@@ -211,6 +214,11 @@ mod tests {
                 (at.lag, share.waiting, share.retention_left_ms),
                 expected,
                 "{log:?}"
+            );
+            assert_eq!(
+                at.lag_ms,
+                at.lag.map(|lag| lag.min(10)),
+                "it arrived 10 ms ago"
             );
             assert_eq!(share.blocked.len(), MAX_LISTED);
             assert_eq!(stuck(&[at]).as_deref(), Some("150 keys are blocked"));
