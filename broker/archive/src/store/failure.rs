@@ -17,6 +17,15 @@ use crate::error::{Cause, ErrorKind};
 pub const TRUNCATED: &str = "it is shorter than when it was written";
 pub const ABSENT: &str = "the store has no such object";
 const MISDIRECTED: &str = "check archive.region and archive.endpoint";
+/// The codes for an upload that did not arrive as it was sent. Without its checksum, the store
+/// would have kept the damaged object.
+const DAMAGED_IN_TRANSIT: [&str; 5] = [
+    "BadDigest",
+    "IncompleteBody",
+    "InvalidDigest",
+    "XAmzContentChecksumMismatch",
+    "XAmzContentSHA256Mismatch",
+];
 
 pub fn timed_out() -> Cause {
     ErrorKind::TimedOut.because("the store is too slow or does not answer")
@@ -51,7 +60,8 @@ pub fn of_request(operation: Operation, error: &(dyn Error + 'static)) -> Cause 
 pub fn may_concern_checksums(error: &(dyn Error + 'static)) -> bool {
     response(error).is_some_and(|(status, code)| {
         let kind = classify_response(status, code).kind;
-        matches!(status, 400 | 501) && (code.is_empty() || kind == ErrorKind::Unavailable)
+        let is_unexplained = kind == ErrorKind::Unavailable && !DAMAGED_IN_TRANSIT.contains(&code);
+        matches!(status, 400 | 501) && (code.is_empty() || is_unexplained)
     })
 }
 
@@ -123,6 +133,9 @@ fn classify_response(status: u16, code: &str) -> Cause {
         }
         (416, _) => (ErrorKind::Damaged, TRUNCATED),
         (408, _) | (_, "RequestTimeout") => (ErrorKind::TimedOut, "the request was too slow"),
+        _ if DAMAGED_IN_TRANSIT.contains(&code) => {
+            (ErrorKind::Unavailable, "the upload was damaged on its way")
+        }
         _ => (ErrorKind::Unavailable, "the store failed the request"),
     };
     kind.because(format!("{advice} ({})", describe(status, code)))

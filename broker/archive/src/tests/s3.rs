@@ -178,3 +178,23 @@ async fn checksums_are_sent_unless_the_store_refuses_them() {
         assert_eq!(received.len(), requests, "{demands}");
     }
 }
+
+#[tokio::test]
+async fn an_upload_that_fails_its_checksum_is_not_repeated_without_one() {
+    for code in ["BadDigest", "XAmzContentSHA256Mismatch", "IncompleteBody"] {
+        let (store, received) = serve(move |request| match request.ends_with("checksum") {
+            true => (400, format!("<Error><Code>{code}</Code></Error>")),
+            false => (200, String::new()),
+        })
+        .await;
+        for _ in 0..2 {
+            let key = store.new_key(Name::Tail(BrokerId(1))).unwrap();
+            let error = store.put(&key, "x".into()).await.unwrap_err();
+            assert!(
+                error.is_transient() && error.detail.contains(code),
+                "{error}"
+            );
+        }
+        assert_eq!(received.len(), 2, "{code}");
+    }
+}
