@@ -92,6 +92,10 @@ impl Archive {
         };
         let result: Result<u64, Problem> = steps.await;
         problems.extend(result.clone().err());
+        // A lost manifest ends the pass, but then passes continue until that damage is cleared.
+        if result.is_ok() || problems.iter().any(|problem| problem.object.is_some()) {
+            self.status.lock().moved_from = None;
+        }
         let others = self.status.lock().add_damage(problems.clone());
         self.status.lock().report(Task::Collection, others);
         self.reupload(&problems).await;

@@ -9,6 +9,7 @@ mod job;
 mod notes;
 mod points;
 mod references;
+mod replacement;
 mod restore_offsets;
 mod restore_search;
 mod restore_topic;

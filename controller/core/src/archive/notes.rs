@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use kuorum_admin_api::ArchiveVerified;
-use kuorum_metadata::snapshot;
+use kuorum_archive::ArchiveError;
+use kuorum_metadata::{MetadataImage, snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::Archive;
@@ -14,25 +15,39 @@ use super::status::{Problem, ProblemKind};
 const MAGIC: [u8; 8] = *b"KUORNOTE";
 
 #[derive(Default, Serialize, Deserialize)]
-struct Notes {
+pub(super) struct Notes {
     since_collection_ms: u64,
-    damage: BTreeMap<String, String>,
+    pub(super) damage: BTreeMap<String, String>,
     #[serde(default)]
     verified: Option<(String, ArchiveVerified)>,
+    /// Where the objects were last looked for. A copy of the archive has its original's location.
+    #[serde(default)]
+    location: Option<String>,
 }
 
 impl Archive {
-    /// Adds the earlier controllers' notes to the status.
-    pub(super) async fn load_notes(&self) -> Result<(), Problem> {
+    /// Returns the stored notes, or empty ones if they are lost.
+    pub(super) async fn read_notes(&self) -> Result<Notes, ArchiveError> {
         let opened = match self.store().get_unchecked(&self.notes_key()).await {
             Err(error) if error.is_loss() => None,
             read => snapshot::open(MAGIC, &read?).ok(),
         };
         let notes = opened.and_then(|(_, text)| serde_json::from_slice::<Notes>(&text).ok());
-        let (notes, mut status) = (notes.unwrap_or_default(), self.status.lock());
+        Ok(notes.unwrap_or_default())
+    }
+
+    /// Adds the earlier controllers' notes to the status.
+    pub(super) async fn load_notes(&self, image: &MetadataImage) -> Result<(), Problem> {
+        let notes = self.read_notes().await?;
+        let former_url = image.archive_url().filter(|url| Some(*url) != self.url());
+        let former = former_url.map(str::to_owned).or(notes.location);
+        let mut status = self.status.lock();
+        status.moved_from = former.filter(|former| *former != self.location());
         status.since_collection_ms += notes.since_collection_ms;
         status.damage.extend(notes.damage);
-        status.verified = status.verified.take().or(notes.verified);
+        // A verification of the original says nothing about its copy.
+        let verified = notes.verified.filter(|_| status.moved_from.is_none());
+        status.verified = status.verified.take().or(verified);
         Ok(())
     }
 
@@ -46,11 +61,20 @@ impl Archive {
             since_collection_ms: status.since_collection_ms,
             damage: status.damage,
             verified: status.verified,
+            location: Some(status.moved_from.unwrap_or_else(|| self.location())),
         };
         let text = serde_json::to_vec(&notes).expect("numbers and strings serialize");
         let bytes = snapshot::seal(MAGIC, 0, &text);
         store.put(&self.notes_key(), bytes.into()).await?;
         Ok(())
+    }
+
+    /// Returns the settings that say where this cluster's objects and the inherited ones are.
+    fn location(&self) -> String {
+        let own = &self.config.archive;
+        let stores = [own].into_iter().chain(own.source.as_deref());
+        let settings = stores.flat_map(|store| [store.url.as_deref(), store.endpoint.as_deref()]);
+        Vec::from_iter(settings.flatten()).join(" ")
     }
 
     fn notes_key(&self) -> String {

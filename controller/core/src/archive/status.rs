@@ -28,6 +28,8 @@ pub struct Status {
     /// What is wrong with objects, by [`object_name`]. An entry stays until garbage collection
     /// finds the object intact or no longer needed.
     pub(super) damage: BTreeMap<String, String>,
+    /// The former location, until garbage collection has looked for every object at the new one.
+    pub(super) moved_from: Option<String>,
     problems: BTreeMap<Task, Vec<Problem>>,
 }
 
@@ -95,9 +97,11 @@ impl Status {
         problems
     }
 
-    /// Whether there is a problem that only a pass of garbage collection can clear.
+    /// Whether there is a problem that only a pass of garbage collection can find or clear.
     pub(super) fn needs_another_pass(&self) -> bool {
-        !self.damage.is_empty() || self.first_problem(Task::Collection).is_some()
+        self.moved_from.is_some()
+            || !self.damage.is_empty()
+            || self.first_problem(Task::Collection).is_some()
     }
 
     pub(super) fn first_problem(&self, task: Task) -> Option<&Problem> {

@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::{join, join_all};
-use kuorum_archive::Store;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::archive::prefix_of;
 use kuorum_metadata::rpc::archive_check::{PATH_ARCHIVE_PROBE, PROBE_TIMEOUT, Probe, ProbeResult};
 use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic};
 use kuorum_transport::http::client::read_body;
 
+use super::replacement::ReplacementCheck;
 use super::status::{Problem, ProblemKind, Task};
 use super::{Archive, inherited};
 use crate::quorum::controller_name;
@@ -29,8 +29,6 @@ const MAX_RETRY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For how long another writer's probe counts.
 const FOREIGN_PROBE_WINDOW: Duration = Duration::from_secs(10 * 60);
-/// How many manifests are looked up to recognize a store.
-const SAMPLED_MANIFESTS: usize = 16;
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
 type Registration = (BrokerId, BrokerEpoch);
@@ -44,6 +42,7 @@ struct StoreCheck {
     foreign_probes_at: Vec<Monotonic>,
     /// The brokers that have found a probe.
     confirmed: BTreeSet<Registration>,
+    replacement: ReplacementCheck,
     has_loaded_notes: bool,
 }
 
@@ -64,7 +63,11 @@ pub(super) async fn run(archive: &Archive) {
             true => MIN_RETRY,
             false => MAX_RETRY.min(2 * retry),
         };
+        let has_passed = problems.is_empty();
         archive.status.lock().report(Task::StoreCheck, problems);
+        if has_passed && archive.status().moved_from.is_some() {
+            archive.verified.notify_one();
+        }
         let brokers = unfenced(&image);
         drop(image);
         while archive.clock.now().monotonic < due && unfenced(&archive.quorum.image()) == brokers {
@@ -89,7 +92,7 @@ impl StoreCheck {
         self.observe_probes(&earlier, token, archive.clock.now().monotonic);
         let has_moved = image.archive_url() != Some(url);
         if (has_moved || earlier.is_empty())
-            && let Some(problem) = find_replacement(&store, image, has_moved).await?
+            && let Some(problem) = self.replacement.run(archive, image, has_moved).await?
         {
             problems.push(problem);
             return set_ready(archive, image, false).await;
@@ -107,7 +110,7 @@ impl StoreCheck {
         let reread = store.get(&written).await;
         reread.map_err(|it| ProblemKind::Unavailable.with(it))?;
         if !self.has_loaded_notes {
-            archive.load_notes().await?;
+            archive.load_notes(image).await?;
             self.has_loaded_notes = true;
         }
         let is_ready = self.decide(brokers, url, problems);
@@ -175,35 +178,6 @@ impl StoreCheck {
 fn unfenced(image: &MetadataImage) -> Vec<Registration> {
     let brokers = image.brokers().filter(|it| !it.fenced);
     brokers.map(|it| (it.id, it.epoch)).collect()
-}
-
-/// Looks up the newest manifests. A new URL must have them all. At the recorded URL one is enough,
-/// so that a single lost object does not stop every upload.
-async fn find_replacement(
-    store: &Store,
-    image: &MetadataImage,
-    has_moved: bool,
-) -> Result<Option<Problem>, Problem> {
-    let mut manifests: Vec<_> = image
-        .remote_logs()
-        .filter_map(|(_, _, log)| Some((log.committed_at, log.manifest.as_ref()?)))
-        .filter(|(_, manifest)| store.owns(&manifest.key))
-        .collect();
-    manifests.sort_unstable();
-    let mut problem = None;
-    for (_, manifest) in manifests.into_iter().rev().take(SAMPLED_MANIFESTS) {
-        match store.uncached().manifest(manifest).await.map(drop) {
-            Ok(()) if has_moved => {}
-            Ok(()) => return Ok(None),
-            Err(error) if error.is_loss() => {
-                let before = image.archive_url().unwrap_or_default();
-                let text = format!("{error}; it was written to {before}");
-                problem = Some(ProblemKind::Replaced.with(text));
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(problem)
 }
 
 /// Standbys that do not answer are left to the quorum's health check.

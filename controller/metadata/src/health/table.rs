@@ -357,8 +357,8 @@ codes! {
         remedy: "remove any lifecycle rule that expires objects, bring these back from the bucket's versions or \
             replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for new \
             points",
-        details: "Missing objects are looked for every six hours. See [objects that are lost for \
-            good](archive.md#when-something-fails).",
+        details: "Missing objects are looked for every six hours, and when the archive has moved. See [objects \
+            that are lost for good](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveMissedDeletion = "ARCHIVE_MISSED_DELETION", Warning, Cluster {

@@ -66,6 +66,67 @@ fn a_new_url_is_used_only_once_it_has_the_objects() {
     .unwrap();
 }
 
+/// Copies the objects of the first store that are `wanted` to the other.
+fn copy_objects(lab: &ArchiveLab, wanted: impl Fn(&str) -> bool) {
+    for (url, bytes) in lab.bucket().objects() {
+        if url.starts_with(URL) && wanted(&url) {
+            lab.bucket().insert(&url.replace(URL, OTHER_URL), bytes);
+        }
+    }
+}
+
+#[test]
+fn a_copy_without_its_chunks_is_not_used() {
+    ArchiveLab::run(8, &[], async |lab| {
+        let written = fill(lab).await?;
+        lab.cluster.cut_power(&MACHINES).await;
+        copy_objects(lab, |url| !url.ends_with(".chunk"));
+        restart_with_url(lab, &MACHINES, OTHER_URL).await?;
+        lab.operator.wait_for_finding("ARCHIVE_REPLACED").await?;
+        wait_for_status(lab, ".chunk is missing").await?;
+        copy_objects(lab, |url| url.ends_with(".chunk"));
+        wait_for_status(lab, r#""healthy":true"#).await?;
+        ensure!(lab.read(TOPIC).await? == written);
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn what_only_restore_points_need_is_looked_for_after_a_move() {
+    ArchiveLab::run(9, &[], async |lab| {
+        fill(lab).await?;
+        lab.produce(TOPIC, 1).await?;
+        lab.create_point().await?;
+        lab.cluster.cut_power(&MACHINES).await;
+        copy_objects(lab, |url| !url.ends_with(".tail"));
+        restart_with_url(lab, &MACHINES, OTHER_URL).await?;
+        lab.operator.wait_for_finding("ARCHIVE_DAMAGED").await
+    })
+    .unwrap();
+}
+
+#[test]
+fn objects_are_looked_for_if_the_notes_were_written_behind_another_endpoint() {
+    ArchiveLab::run(10, &[], async |lab| {
+        fill(lab).await?;
+        let notes = format!("{URL}/{}/notes", lab.archive()?.prefix());
+        lab.cluster.cut_power(&MACHINES).await;
+        let location = format!("{URL} https://former.example");
+        let text = json!({ "since_collection_ms": 0, "damage": {}, "location": location });
+        let bytes = snapshot::seal(*b"KUORNOTE", 0, text.to_string().as_bytes());
+        lab.bucket().insert(&notes, bytes.into());
+        for (url, _) in lab.bucket().objects() {
+            if url.ends_with(".chunk") {
+                lab.bucket().remove(&url);
+            }
+        }
+        lab.cluster.start(&MACHINES);
+        lab.operator.wait_for_finding("ARCHIVE_DAMAGED").await
+    })
+    .unwrap();
+}
+
 #[test]
 fn garbage_waits_a_day_whatever_happens_to_controllers_and_clocks() {
     ArchiveLab::run(3, &[], collection).unwrap();
