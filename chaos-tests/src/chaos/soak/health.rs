@@ -48,10 +48,10 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         | "BROKER_LINK_DOWN"
         | "CONTROLLER_LINK_DOWN"
         | "REPLICATION_STALLED"
+        | "ADVERTISED_ADDRESS_UNREACHABLE"
         | "NEW_CONNECTIONS_FAIL" => has_any(&[CutLinks, Freeze]),
         // A worker can wait for a broker that is away until its other locks have expired.
         "SHARE_LOCKS_EXPIRING" => node_is_away,
-        "ADVERTISED_ADDRESS_UNREACHABLE" => has_any(&[CutLinks]),
         "VOTERS_REPLACED" | "NOT_A_VOTER" | "VOTER_JOINING" | "OFFLINE_LOG_DIRECTORIES" => {
             has_any(&[Wipe])
         }

@@ -9,21 +9,33 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{BufMut, BytesMut};
 use futures_util::future::join_all;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::INTERNAL;
-use kuorum_transport::{CallError, Clock, Dialing, Instant};
+use kuorum_protocol::api_key::ApiKey;
+use kuorum_transport::{CallError, Clock, Connection, Dialing, Instant};
 
 use crate::active::{Active, UnreachableListener};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Long enough for a lost SYN to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// One connection attempt.
+/// The steps of a probe, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Connect,
+    /// Skipped with TLS, because the controller has no certificates for the clients' listeners.
+    Request,
+}
+
+/// One attempt to use a listener.
 struct Probe<'a> {
     listener_name: &'a str,
-    failure: Option<UnreachableListener>,
+    failure: Option<(Step, UnreachableListener)>,
 }
 
 /// While this controller is active, keeps connecting to the brokers' client listeners. Runs until
@@ -58,24 +70,50 @@ async fn probe_all<'a>(image: &'a MetadataImage, network: &dyn Dialing) -> Vec<P
     let probes = listeners.map(async |(broker, listener)| {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let address = format!("{}:{}", listener.host, listener.port);
-        let dialed = network.probe(&address, deadline).await;
-        let failure = match dialed {
+        let failure = match network.probe(&address, deadline).await {
+            Ok(connection) if listener.security_protocol.ends_with("PLAINTEXT") => {
+                let error = request_versions(&connection).await.err();
+                error.map(|error| (Step::Request, format!("connected, but {error}")))
+            }
             Ok(_) => None,
             Err(error) if is_for_another_machine(&listener.host, &error) => return None,
-            Err(error) => Some(UnreachableListener {
+            Err(error) => Some((Step::Connect, error.to_string())),
+        };
+        let failure = failure.map(|(step, cause)| {
+            let listener = UnreachableListener {
                 broker: broker.id,
                 epoch: broker.epoch,
                 name: listener.name.clone(),
                 address,
-                cause: error.to_string(),
-            }),
-        };
+                cause,
+            };
+            (step, listener)
+        });
         Some(Probe {
             listener_name: &listener.name,
             failure,
         })
     });
     join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Sends ApiVersions in a version that does not exist. Brokers of every release answer that without
+/// a login (KIP-511), and count it neither as a client nor as a refusal.
+async fn request_versions(connection: &Connection) -> Result<(), CallError> {
+    let encode = |correlation_id| {
+        let mut frame = BytesMut::new();
+        frame.put_i32(11);
+        frame.put_i16(ApiKey::ApiVersions.key());
+        frame.put_i16(i16::MAX);
+        frame.put_i32(correlation_id);
+        // No client id, and no tagged fields.
+        frame.put_i16(-1);
+        frame.put_u8(0);
+        Ok(frame.freeze())
+    };
+    connection.limit_responses(MAX_RESPONSE_BYTES);
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    connection.exchange(encode, deadline).await.map(drop)
 }
 
 /// A container may advertise `localhost` to the clients on its host, and it is then refused here.
@@ -86,30 +124,40 @@ fn is_for_another_machine(host: &str, error: &CallError) -> bool {
         && matches!(error, CallError::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the failures on listeners that at least half of the brokers accept connections on. Where
-/// most fail, the controller is outside the clients' network.
+/// Returns the failures at a step that at least half of the listener's brokers pass. Where most
+/// fail, the controller is outside the clients' network, or the load balancers expect TLS.
 fn outliers(probes: &[Probe<'_>]) -> Vec<UnreachableListener> {
-    let mut balance: BTreeMap<&str, isize> = BTreeMap::new();
+    let mut balance: BTreeMap<(&str, Step), isize> = BTreeMap::new();
     for probe in probes {
-        *balance.entry(probe.listener_name).or_default() +=
-            if probe.failure.is_none() { 1 } else { -1 };
+        for step in [Step::Connect, Step::Request] {
+            let has_passed = (probe.failure.as_ref()).is_none_or(|(failed, _)| *failed > step);
+            *balance.entry((probe.listener_name, step)).or_default() +=
+                if has_passed { 1 } else { -1 };
+        }
     }
-    (probes.iter())
-        .filter(|probe| balance[probe.listener_name] >= 0)
-        .filter_map(|probe| probe.failure.clone())
-        .collect()
+    let failures = probes.iter().filter_map(|probe| {
+        let (step, listener) = probe.failure.as_ref()?;
+        (balance[&(probe.listener_name, *step)] >= 0).then(|| listener.clone())
+    });
+    failures.collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use kuorum_protocol::frame::api_versions_fallback;
     use kuorum_protocol::{BrokerEpoch, BrokerId};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
     #[test]
     fn a_failure_counts_if_half_of_its_listeners_brokers_are_reached() {
-        // Each probe is a listener's name, with `!` if it failed. Then the positions that count.
-        let rows: [(&str, &[i32]); 5] = [
+        // Each probe is a listener's name, with `!` if it could not connect and `?` if it got no
+        // response. Then the positions that count.
+        let rows: [(&str, &[i32]); 8] = [
+            ("A A? A", &[1]),
+            ("A? A? A?", &[]),
+            ("A? A! A?", &[1]),
             ("A A A", &[]),
             ("A A! A", &[1]),
             ("A! A", &[0]),
@@ -119,17 +167,43 @@ mod tests {
         for (text, expected) in rows {
             let probes = (0..).zip(text.split(' ')).map(|(id, word)| Probe {
                 listener_name: &word[..1],
-                failure: word.ends_with('!').then(|| UnreachableListener {
-                    broker: BrokerId(id),
-                    epoch: BrokerEpoch(1),
-                    name: word[..1].to_owned(),
-                    address: String::new(),
-                    cause: String::new(),
+                failure: (word.len() > 1).then(|| {
+                    let listener = UnreachableListener {
+                        broker: BrokerId(id),
+                        epoch: BrokerEpoch(1),
+                        name: word[..1].to_owned(),
+                        address: String::new(),
+                        cause: String::new(),
+                    };
+                    match word.ends_with('!') {
+                        true => (Step::Connect, listener),
+                        false => (Step::Request, listener),
+                    }
                 }),
             });
             let found = outliers(&probes.collect::<Vec<_>>());
             let brokers: Vec<i32> = found.iter().map(|listener| listener.broker.0).collect();
             assert_eq!(brokers, expected, "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_that_only_accepts_the_connection_fails() {
+        for (peer, expected) in [("answers", true), ("is silent", false), ("closes", false)] {
+            let (near, mut far) = tokio::io::duplex(1024);
+            let (from, to) = tokio::io::split(near);
+            let connection = Connection::over(from, to, None);
+            let serve = async move {
+                let mut request = vec![0; far.read_u32().await.unwrap() as usize];
+                far.read_exact(&mut request).await.unwrap();
+                if peer == "answers" {
+                    let id = i32::from_be_bytes(*request[4..].first_chunk().unwrap());
+                    far.write_all(&api_versions_fallback(id)).await.unwrap();
+                }
+                (peer != "closes").then_some(far)
+            };
+            let (result, _far) = tokio::join!(request_versions(&connection), serve);
+            assert_eq!(result.is_ok(), expected, "it {peer}");
         }
     }
 

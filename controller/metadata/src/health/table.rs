@@ -500,11 +500,14 @@ codes! {
         alert: Some("KuorumDiskSpaceLow"),
     }
     AdvertisedAddressUnreachable = "ADVERTISED_ADDRESS_UNREACHABLE", Notice, Cluster {
-        meaning: "the active controller cannot connect to this address, but to that of other brokers",
-        remedy: "if clients cannot either, correct advertised.listeners or the firewall, and drain the broker \
-            until then",
-        details: "It tries every client listener each 5 s. This one failed twice, while at least half of the \
-            brokers accepted. No leader moves, because clients may see another network.",
+        meaning: "the active controller cannot connect to this address, or gets no response from it, while those \
+            of other brokers work",
+        remedy: "if clients cannot either, correct advertised.listeners, the firewall or the load balancer, and \
+            drain the broker until then",
+        details: "It connects to every client listener each 5 s, and sends ApiVersions to those without TLS. \
+            This one failed twice, at a step that at least half of the brokers passed. No leader moves, \
+            because clients may see another network.",
+        causes: &[OutOfFileDescriptors, ConnectionLimitReached],
     }
     ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
         meaning: "these nodes cannot reach a controller that is up, so the next failover may fence a broker or \
