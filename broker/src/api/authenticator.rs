@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use kuorum_metadata::config_def::ListenerConfig;
 use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::rpc::internal::{LoginRefusal, RefusalKind};
+use kuorum_protocol::crc::crc32c;
 use kuorum_security::jwt::KeySet;
 use kuorum_security::sasl::{AuthError, Credentials, Derivation, Login, Verifier};
 use kuorum_security::{
@@ -112,6 +114,8 @@ pub(crate) struct Attempt<'a> {
     pub claimed_user: Option<&'a Principal>,
     /// Who logged in, or why the login failed.
     pub result: Result<&'a Principal, &'a str>,
+    /// What a failure says about `claimed_user`.
+    pub refusal_kind: RefusalKind,
 }
 
 impl<'a> Attempt<'a> {
@@ -127,13 +131,31 @@ impl<'a> Attempt<'a> {
             is_reauthentication: false,
             claimed_user: None,
             result,
+            refusal_kind: RefusalKind::Unnamed,
         }
     }
 
     pub(crate) fn record(self, metrics: &Metrics, log: &AuditLog) {
-        let logins = &metrics.logins;
-        logins.count(self.listener, self.is_reauthentication, self.result.is_ok());
+        let result = match self.result {
+            Ok(user) => Ok(crc32c(user.name().as_bytes())),
+            Err(reason) => Err(self.refusal(reason)),
+        };
+        (metrics.logins).count(self.listener, self.is_reauthentication, result);
         self.audit(log);
+    }
+
+    fn refusal(&self, reason: &str) -> LoginRefusal {
+        let (kind, client) = match (self.refusal_kind, self.claimed_user) {
+            (RefusalKind::Unnamed, _) | (_, None) => {
+                (RefusalKind::Unnamed, self.address.to_string())
+            }
+            (kind, Some(user)) => (kind, user.name().to_owned()),
+        };
+        LoginRefusal {
+            kind,
+            client: crc32c(client.as_bytes()),
+            reason: crc32c(reason.as_bytes()),
+        }
     }
 
     pub(crate) fn audit(self, log: &AuditLog) {

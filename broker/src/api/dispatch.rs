@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_admin_api::ClientCounts;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
+use kuorum_metadata::rpc::internal::RefusalKind;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::frame::{self, RequestHeader};
@@ -242,13 +243,17 @@ impl Service for Dispatch {
         subject: Option<&str>,
         reason: &str,
     ) {
-        let claimed = subject.zip(self.services.authenticator.listener(listener));
-        let claimed = claimed.map(|(subject, listener)| {
+        let known = self.services.authenticator.listener(listener);
+        let claimed = subject.zip(known).map(|(subject, listener)| {
             let mapped = listener.config.security.mapping_rules.apply(subject);
             mapped.unwrap_or_else(|_| Principal::user(subject))
         });
         let mut attempt = Attempt::certificate(listener, address.to_canonical(), Err(reason));
         attempt.claimed_user = claimed.as_ref();
+        // With SASL, the certificate does not name the user.
+        if known.is_some_and(|listener| listener.sasl.is_none()) {
+            attempt.refusal_kind = RefusalKind::User;
+        }
         attempt.record(&self.services.metrics, &self.services.audit);
     }
 

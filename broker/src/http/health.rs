@@ -86,9 +86,7 @@ async fn listeners(services: WeakServices) -> Response {
 fn listener_reports(services: &BrokerServices) -> Vec<ListenerReport> {
     let mut reports = services.metrics.listeners.report();
     for report in &mut reports {
-        if let Some((logins, refused)) = services.metrics.logins.since_start(&report.name) {
-            (report.logins, report.refused_logins) = (Some(logins), refused);
-        }
+        services.metrics.logins.complete(report);
     }
     reports
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hashlink::LruCache;
+use kuorum_metadata::rpc::internal::{ListenerReport, LoginRefusal, RecentLogins};
 use kuorum_transport::Instant;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -32,6 +34,9 @@ metric_table! {
 /// Refusals are reported until this long after the last.
 const REFUSALS_REPORTED: Duration = Duration::from_secs(5 * 60);
 
+/// How many users, and how many distinct refusals, a listener remembers.
+const MAX_RECENT: usize = 256;
+
 /// The logins on the listeners with TLS or SASL.
 #[derive(Debug, Default)]
 pub struct Logins {
@@ -39,12 +44,25 @@ pub struct Logins {
     listeners: Mutex<BTreeMap<String, ListenerLogins>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct ListenerLogins {
     /// Unlike the metric, this includes TLS clients without a certificate.
     admitted: u64,
     refused: u64,
-    last_refusal: Option<Instant>,
+    users: LruCache<u32, ()>,
+    /// When each last happened.
+    refusals: LruCache<LoginRefusal, Instant>,
+}
+
+impl Default for ListenerLogins {
+    fn default() -> Self {
+        Self {
+            admitted: 0,
+            refused: 0,
+            users: LruCache::new(MAX_RECENT),
+            refusals: LruCache::new(MAX_RECENT),
+        }
+    }
 }
 
 impl Logins {
@@ -70,17 +88,30 @@ impl Logins {
         }
     }
 
-    pub(crate) fn count(&self, listener: &str, is_reauthentication: bool, succeeded: bool) {
-        let family = match (is_reauthentication, succeeded) {
+    /// Counts a login. `result` has the hash of its user if it succeeded.
+    pub(crate) fn count(
+        &self,
+        listener: &str,
+        is_reauthentication: bool,
+        result: Result<u32, LoginRefusal>,
+    ) {
+        let family = match (is_reauthentication, result.is_ok()) {
             (false, true) => &self.counters.succeeded,
             (false, false) => &self.counters.failed,
             (true, true) => &self.counters.succeeded_again,
             (true, false) => &self.counters.failed_again,
         };
         add(family, listener, 1);
-        if !succeeded && let Some(logins) = self.listeners.lock().get_mut(listener) {
-            logins.refused += 1;
-            logins.last_refusal = Some(Instant::now());
+        if let Some(logins) = self.listeners.lock().get_mut(listener) {
+            match result {
+                Ok(user) => {
+                    logins.users.insert(user, ());
+                }
+                Err(refusal) => {
+                    logins.refused += 1;
+                    logins.refusals.insert(refusal, Instant::now());
+                }
+            }
         }
     }
 
@@ -91,14 +122,24 @@ impl Logins {
         }
     }
 
-    /// Returns how many connections were admitted, and how many were refused if that still happens.
-    pub(crate) fn since_start(&self, listener: &str) -> Option<(u64, u64)> {
+    /// Adds a listener's logins to its report.
+    pub(crate) fn complete(&self, report: &mut ListenerReport) {
         let listeners = self.listeners.lock();
-        let logins = listeners.get(listener)?;
-        let is_recent = logins
-            .last_refusal
-            .is_some_and(|at| at.elapsed() < REFUSALS_REPORTED);
-        Some((logins.admitted, if is_recent { logins.refused } else { 0 }))
+        let Some(logins) = listeners.get(&report.name) else {
+            return;
+        };
+        let recent = (logins.refusals.iter()).filter(|(_, at)| at.elapsed() < REFUSALS_REPORTED);
+        let refusals = Vec::from_iter(recent.map(|(refusal, _)| *refusal));
+        report.logins = Some(logins.admitted);
+        report.refused_logins = if refusals.is_empty() {
+            0
+        } else {
+            logins.refused
+        };
+        report.recent_logins = Some(RecentLogins {
+            users: logins.users.iter().map(|(user, ())| *user).collect(),
+            refusals,
+        });
     }
 
     pub(crate) fn expired(&self, listener: &str) {

@@ -8,11 +8,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kuorum_metadata::rpc::internal::RefusalKind;
 use kuorum_protocol::frame::RequestHeader;
 use kuorum_protocol::messages::Request;
 use kuorum_protocol::messages::sasl_authenticate::SaslAuthenticateResponse;
 use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use kuorum_security::sasl::{self, Admission, RequestKind, Step};
+use kuorum_security::jwt::TokenError;
+use kuorum_security::sasl::{self, Admission, AuthError, RequestKind, Step};
 use kuorum_security::{Mechanism, Principal, SaslServerOptions, nonce};
 use kuorum_transport::{Instant, Outcome, Response, SessionLimits};
 use tokio::sync::watch;
@@ -42,6 +44,7 @@ pub(super) struct SaslLogin {
     /// in as.
     is_node: bool,
     has_logged_in: bool,
+    refusal_kind: RefusalKind,
     deletions: watch::Receiver<()>,
 }
 
@@ -60,6 +63,7 @@ impl SaslLogin {
             address,
             is_node,
             has_logged_in: false,
+            refusal_kind: RefusalKind::User,
             deletions: services.metadata.credential_deletions(),
         }
     }
@@ -231,7 +235,7 @@ impl SaslLogin {
                 }
                 Step::Derive(derivation) => {
                     let result = authenticator.derive(derivation, listener.config.login_timeout);
-                    let result = result.await.unwrap_or(Err(sasl::AuthError::Overloaded));
+                    let result = result.await.unwrap_or(Err(AuthError::Overloaded));
                     self.session.resume(result, now(services))
                 }
                 Step::Challenge(challenge) => {
@@ -252,6 +256,9 @@ impl SaslLogin {
                     break None;
                 }
                 Step::Failed(error) => {
+                    if self.is_outdated(&error) {
+                        self.refusal_kind = RefusalKind::Outdated;
+                    }
                     response.error_code = error.code();
                     response.error_message = Some(error.client_message(self.session.mechanism()));
                     break Some(error.to_string());
@@ -259,6 +266,21 @@ impl SaslLogin {
             };
         };
         (response, error)
+    }
+
+    /// Whether every broker should give this error. The passwords in a listener's own settings may
+    /// differ between brokers.
+    fn is_outdated(&self, error: &AuthError) -> bool {
+        let is_scram = matches!(self.session.mechanism(), Some(Mechanism::Scram(_)));
+        let mut options = self.listener.sasl.iter();
+        match error {
+            AuthError::WrongPassword(user) => {
+                is_scram || !options.any(|sasl| sasl.plain_users.contains_key(user.name()))
+            }
+            AuthError::UnknownUser => is_scram,
+            AuthError::Token(error) => *error == TokenError::Expired,
+            _ => false,
+        }
     }
 
     /// Handles a failed login. The error response is delayed by a fixed time counted from the
@@ -288,6 +310,7 @@ impl SaslLogin {
             is_reauthentication: self.has_logged_in,
             claimed_user: self.session.claimed_user(),
             result,
+            refusal_kind: self.refusal_kind,
         };
         attempt.record(&services.metrics, &services.audit);
     }

@@ -10,7 +10,7 @@ use kuorum_metadata::rpc::internal::ListenerReport;
 use kuorum_protocol::BrokerId;
 use kuorum_rules::restarts::{self, AtRisk, Partitions};
 
-use super::health::listeners::login_problem;
+use super::health::listeners::locks_clients_out;
 use super::health::voters;
 use crate::Admin;
 use crate::auth::access::Access;
@@ -182,7 +182,7 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
 /// A broker whose listener works may be the clients' last way in, and a restart may break it as it
 /// broke the others.
 fn login_obstacle(id: BrokerId, all: &[(BrokerId, ListenerReport)]) -> Option<HealthReason> {
-    let refuses = |listener| login_problem(listener, all).is_some();
+    let refuses = |listener| locks_clients_out(listener, all);
     let working = all.iter().filter(|(broker, listener)| {
         *broker == id && listener.logins != Some(0) && !refuses(listener)
     });
@@ -231,6 +231,8 @@ fn quorum_obstacle(voters: usize, down: Vec<String>) -> Option<HealthReason> {
 
 #[cfg(test)]
 mod tests {
+    use kuorum_metadata::rpc::internal::{LoginRefusal, RecentLogins, RefusalKind};
+
     use super::*;
 
     #[test]
@@ -241,7 +243,7 @@ mod tests {
             (3, None, 0),
             (4, Some(0), 0),
         ];
-        let listeners = listeners.map(|(id, logins, refused_logins)| {
+        let mut listeners = listeners.map(|(id, logins, refused_logins)| {
             (
                 BrokerId(id),
                 ListenerReport {
@@ -251,8 +253,18 @@ mod tests {
                 },
             )
         });
-        let is_held = |id| login_obstacle(BrokerId(id), &listeners).is_some();
-        assert_eq!([1, 2, 3, 4].map(is_held), [false, true, true, false]);
+        for (kind, holds) in [(RefusalKind::Unnamed, true), (RefusalKind::Outdated, false)] {
+            listeners[0].1.recent_logins = Some(RecentLogins {
+                users: Vec::new(),
+                refusals: vec![LoginRefusal {
+                    kind,
+                    client: 1,
+                    reason: 1,
+                }],
+            });
+            let is_held = |id| login_obstacle(BrokerId(id), &listeners).is_some();
+            assert_eq!([1, 2, 3, 4].map(is_held), [false, holds, holds, false]);
+        }
         assert_eq!(login_obstacle(BrokerId(2), &listeners[1..]), None);
     }
 

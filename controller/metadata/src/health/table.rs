@@ -191,10 +191,14 @@ codes! {
         alert: Some("KuorumSecurityProblem"),
     }
     LoginsFailing = "LOGINS_FAILING", Critical, Cluster {
-        meaning: "a listener has refused every login since its broker started",
+        meaning: "a listener has refused every login since its broker started, also of clients that other \
+            brokers accept",
         remedy: "restart no other broker. This one's log and `kuorum doctor` give the reason: correct its \
             certificate, trust store or SASL settings, or the clients' logins",
-        details: "It takes five refusals, the last within five minutes, and ends with the first login.",
+        details: "It takes five refusals, the last within five minutes, and ends with the first login. A client \
+            counts if the same listener of another broker has let its user in, or anybody if it failed before \
+            naming one, and does not refuse it for the same reason. An outdated SCRAM password or an expired \
+            token counts only if two users have one. Other refusals are the note `LOGINS_REFUSED`.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing],
     }
     NodePortsOpen = "NODE_PORTS_OPEN", Critical, Cluster {
@@ -693,6 +697,15 @@ codes! {
             group's errors.deadletterqueue.topic.name",
         details: "The note ends early if the partition's leader changes. See [dead \
             letters](queues.md#dead-letters).",
+    }
+    LoginsRefused = "LOGINS_REFUSED", Notice, Application {
+        meaning: "a listener has refused every login since its broker started, and no other broker is known to \
+            accept these clients",
+        remedy: "the broker's log gives their addresses and the reason. Correct their logins or, if those are \
+            right, the listener's certificate, trust store or SASL settings",
+        details: "It takes five refusals, the last within five minutes, and ends with the first login. It does \
+            not stop a roll.",
+        causes: &[TrustStoreUnusable, IssuerKeysMissing, LoginsFailing],
     }
     TimestampsInWrongUnit = "TIMESTAMPS_IN_WRONG_UNIT", Notice, Application {
         meaning: "producers of these topics send timestamps that are decades off, as if they counted in another \

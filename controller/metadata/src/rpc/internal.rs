@@ -202,6 +202,42 @@ pub struct ListenerReport {
     pub lacks_issuer: bool,
     /// A certificate in the trust store that has signed a client's, but is not an authority.
     pub unusable_issuer: Option<String>,
+    /// `None` where `logins` is, and from brokers up to 0.5.0.
+    pub recent_logins: Option<RecentLogins>,
+}
+
+/// Who got into a listener and who did not, so that brokers can be compared. Names are hashed,
+/// because people sometimes type a password as their user name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecentLogins {
+    /// The users that logged in last.
+    pub users: Vec<u32>,
+    /// The distinct refusals of the last five minutes.
+    pub refusals: Vec<LoginRefusal>,
+}
+
+/// One client's refusal for one reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LoginRefusal {
+    pub kind: RefusalKind,
+    /// The hash of the user that the client named, or else of its address.
+    pub client: u32,
+    /// The hash of the error's text.
+    pub reason: u32,
+}
+
+/// What a refusal says about the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RefusalKind {
+    /// Its password is not the cluster's, or its token has expired. No broker should accept it.
+    Outdated,
+    /// This broker's own settings, keys or certificates have refused a user.
+    User,
+    /// The login failed before the client had named a user.
+    #[serde(other)]
+    Unnamed,
 }
 
 /// A partition log that still holds records but that its broker no longer uses. The broker keeps it

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use kuorum_admin_api::ClientQuery;
 use kuorum_metadata::record::UserCredential;
+use kuorum_metadata::rpc::internal::{ListenerReport, RefusalKind};
 use kuorum_protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use kuorum_protocol::messages::fetch::FetchResponse;
 use kuorum_protocol::messages::sasl_authenticate::{
@@ -281,6 +282,60 @@ async fn only_the_right_password_opens_a_connection() {
             && refusals.contains("User:nobody"),
         "{refusals}"
     );
+}
+
+fn login_report(broker: &TestBroker) -> ListenerReport {
+    let mut report = ListenerReport {
+        name: CLIENT.to_owned(),
+        ..ListenerReport::default()
+    };
+    broker.services.metrics.logins.complete(&mut report);
+    report
+}
+
+#[tokio::test]
+async fn a_refusal_tells_whether_this_brokers_settings_may_be_the_cause() {
+    let jaas = "listener.name.client.plain.sasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required user_carol=\"right\";\n";
+    let broker = broker(&format!("{SASL}{jaas}")).await;
+    broker.services.metrics.logins.opened(CLIENT);
+    for (login, expected) in [
+        (scram(Sha512, "alice", "old"), RefusalKind::Outdated),
+        (scram(Sha512, "nobody", "old"), RefusalKind::Outdated),
+        (plain("bob", "old"), RefusalKind::Outdated),
+        (plain("carol", "old"), RefusalKind::User),
+        (plain("dave", "old"), RefusalKind::User),
+        (scram(Sha256, "alice", "right"), RefusalKind::Unnamed),
+    ] {
+        let mut client = Client::connect(&broker, CLIENT, None);
+        assert!(client.log_in(1, &login, None).await.is_err());
+        let refusals = login_report(&broker).recent_logins.unwrap().refusals;
+        assert_eq!(refusals.last().unwrap().kind, expected, "{login:?}");
+    }
+    let mut client = Client::connect(&broker, CLIENT, None);
+    client
+        .log_in(1, &plain("alice", "right"), None)
+        .await
+        .unwrap();
+    let recent = login_report(&broker).recent_logins.unwrap();
+    assert_eq!(recent.users, [recent.refusals[0].client]);
+}
+
+/// The controllers probe advertised addresses in this way.
+#[tokio::test]
+async fn api_versions_in_an_unknown_version_is_neither_a_client_nor_a_login() {
+    let broker = broker(SASL).await;
+    let services = &broker.services;
+    services.metrics.logins.opened(CLIENT);
+    let mut client = Client::connect(&broker, CLIENT, None);
+    let probe = Bytes::from_static(b"\0\x12\x7f\xff\0\0\0\x01\xff\xff\0");
+    assert!(client.send(probe).await.is_some());
+    client.dispatch.disconnected(client.session);
+    let report = login_report(&broker);
+    assert_eq!((report.logins, report.refused_logins), (Some(0), 0));
+    let (now, image) = (services.clock.wall(), services.metadata.image());
+    let listed = services.metrics.open_connections.report(now, &image);
+    assert!(listed.clients.is_empty() && listed.closed.is_empty());
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! Reports listeners that are at their connection limit, or let nobody log in.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kuorum_metadata::health::HealthCode;
-use kuorum_metadata::rpc::internal::ListenerReport;
+use kuorum_metadata::rpc::internal::{ListenerReport, LoginRefusal, RefusalKind};
 use kuorum_protocol::BrokerId;
 
 use super::Context;
@@ -15,30 +15,28 @@ const MIN_REFUSALS: u64 = 5;
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let listeners = cx.brokers.each(|report| &report.listeners);
     let listeners = Vec::from_iter(listeners.map(|(broker, report)| (broker, report.clone())));
-    let refusing = listeners.iter().filter_map(|(broker, listener)| {
-        let (code, why) = login_problem(listener, &listeners)?;
-        Some((
-            code,
-            Item::broker(*broker).detail(format!("{} ({why})", listener.name)),
-        ))
-    });
-    let (stores, others): (Vec<_>, Vec<_>) =
-        refusing.partition(|(code, _)| *code == HealthCode::TrustStoreUnusable);
-    vec![
-        finding(&listeners),
-        Finding::new(
-            HealthCode::TrustStoreUnusable,
-            stores.into_iter().map(|(_, item)| item),
-        ),
-        Finding::new(
-            HealthCode::LoginsFailing,
-            others.into_iter().map(|(_, item)| item),
-        ),
-    ]
+    let mut problems = BTreeMap::<HealthCode, Vec<Item>>::new();
+    for (broker, listener) in &listeners {
+        if let Some((code, why)) = login_problem(listener, &listeners) {
+            let item = Item::broker(*broker).detail(format!("{} ({why})", listener.name));
+            problems.entry(code).or_default().push(item);
+        }
+    }
+    let problems = problems.into_iter();
+    let problems = problems.map(|(code, items)| Finding::new(code, items));
+    problems.chain([finding(&listeners)]).collect()
+}
+
+/// Whether `listener`, which is one of `all` in the cluster, refuses clients that should get in.
+pub(crate) fn locks_clients_out(
+    listener: &ListenerReport,
+    all: &[(BrokerId, ListenerReport)],
+) -> bool {
+    login_problem(listener, all).is_some_and(|(code, _)| code != HealthCode::LoginsRefused)
 }
 
 /// Returns why clients cannot log in to `listener`, which is one of `all` in the cluster.
-pub(crate) fn login_problem(
+fn login_problem(
     listener: &ListenerReport,
     all: &[(BrokerId, ListenerReport)],
 ) -> Option<(HealthCode, String)> {
@@ -58,7 +56,40 @@ pub(crate) fn login_problem(
         return Some((HealthCode::TrustStoreUnusable, why.to_owned()));
     }
     let refused = listener.refused_logins;
-    (refused >= MIN_REFUSALS).then(|| (HealthCode::LoginsFailing, format!("{refused} refused")))
+    if refused < MIN_REFUSALS {
+        return None;
+    }
+    // An older broker does not say whom it refuses, so nothing shows that it is at fault.
+    let refusals = (listener.recent_logins.as_ref()).map_or(&[][..], |recent| &recent.refusals);
+    let is_at_fault = all.iter().any(|(_, other)| {
+        other.name == listener.name && other.logins != Some(0) && would_accept(other, refusals)
+    });
+    let code = match is_at_fault {
+        true => HealthCode::LoginsFailing,
+        false => HealthCode::LoginsRefused,
+    };
+    Some((code, format!("{refused} refused")))
+}
+
+/// Whether a listener that has let clients in seems to accept some that another has refused.
+fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
+    let (outdated, others): (Vec<_>, Vec<_>) =
+        (refusals.iter()).partition(|refusal| refusal.kind == RefusalKind::Outdated);
+    let Some(recent) = &listener.recent_logins else {
+        // An older broker gives only counts. If it refuses somebody too, that may be the same client.
+        return clients(others.into_iter()) > usize::from(listener.refused_logins > 0);
+    };
+    let is_accepted = |refusal: &&LoginRefusal| {
+        let is_known =
+            refusal.kind == RefusalKind::Unnamed || recent.users.contains(&refusal.client);
+        is_known && !recent.refusals.contains(refusal)
+    };
+    // A user whose password has changed since the last login is no sign of a broken listener.
+    others.iter().any(is_accepted) || clients(outdated.into_iter().filter(is_accepted)) > 1
+}
+
+fn clients<'a>(refusals: impl Iterator<Item = &'a LoginRefusal>) -> usize {
+    BTreeSet::from_iter(refusals.map(|refusal| refusal.client)).len()
 }
 
 fn finding(listeners: &[(BrokerId, ListenerReport)]) -> Finding {
@@ -80,6 +111,8 @@ fn finding(listeners: &[(BrokerId, ListenerReport)]) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use kuorum_metadata::rpc::internal::RecentLogins;
+
     use super::super::finding::unfiltered;
     use super::*;
 
@@ -87,7 +120,7 @@ mod tests {
     fn a_listener_that_lets_nobody_in_is_a_problem() {
         let (store, logins) = (
             Some(HealthCode::TrustStoreUnusable),
-            Some(HealthCode::LoginsFailing),
+            Some(HealthCode::LoginsRefused),
         );
         // The listener's report, the same listener's on another broker, and the problem.
         let rows = [
@@ -115,6 +148,79 @@ mod tests {
                 expected,
                 "{row:?}"
             );
+        }
+    }
+
+    /// A letter is a user who logged in. A refusal is its kind (`!` outdated, `-` user, `?` unnamed),
+    /// its client's letter and its reason's digit. `old` drops what older brokers do not report.
+    fn listener(text: &str) -> ListenerReport {
+        let mut recent = RecentLogins::default();
+        for word in text.split_whitespace().filter(|word| *word != "old") {
+            match *word.as_bytes() {
+                [kind, client, reason] => recent.refusals.push(LoginRefusal {
+                    kind: match kind {
+                        b'!' => RefusalKind::Outdated,
+                        b'-' => RefusalKind::User,
+                        _ => RefusalKind::Unnamed,
+                    },
+                    client: client.into(),
+                    reason: reason.into(),
+                }),
+                _ => recent.users.push(word.as_bytes()[0].into()),
+            }
+        }
+        ListenerReport {
+            logins: Some(recent.users.len() as u64),
+            refused_logins: MIN_REFUSALS * recent.refusals.len() as u64,
+            recent_logins: (!text.contains("old")).then_some(recent),
+            ..ListenerReport::default()
+        }
+    }
+
+    #[test]
+    fn only_a_listener_that_refuses_what_works_elsewhere_is_at_fault() {
+        for (story, own, other, is_at_fault) in [
+            ("an old password", "!a1", "b", false),
+            ("it was changed after the last login", "!a1", "a", false),
+            ("two users never had the right one", "!a1 !b1", "c", false),
+            ("no password works", "!a1 !b1", "a b", true),
+            ("a user that nobody knows", "-a1", "b", false),
+            ("a user that both refuse", "-a1", "a -a1", false),
+            ("a user was dropped from the settings", "-a1", "a", true),
+            ("also beside an old password", "-a1 !b2", "a !b2", true),
+            ("a port scan", "?x1", "a ?x1", false),
+            ("a bad certificate", "?x1", "a", true),
+            ("also beside a port scan", "?x1 ?x2", "a ?x1", true),
+            ("nobody logs in anywhere", "?x1", "", false),
+            (
+                "an old password beside an older broker",
+                "!a1 !b1",
+                "old a",
+                false,
+            ),
+            (
+                "an older broker refuses somebody too",
+                "-a1",
+                "old b -a1",
+                false,
+            ),
+            ("the first upgraded broker", "?x1", "old a", true),
+            (
+                "also beside a client that both refuse",
+                "-a1 -b1",
+                "old a -b1",
+                true,
+            ),
+            (
+                "an older broker refuses an old password",
+                "old !a1",
+                "a",
+                false,
+            ),
+        ] {
+            let all = [own, other].map(|text| (BrokerId(1), listener(text)));
+            assert!(login_problem(&all[0].1, &all).is_some(), "{story}");
+            assert_eq!(locks_clients_out(&all[0].1, &all), is_at_fault, "{story}");
         }
     }
 
