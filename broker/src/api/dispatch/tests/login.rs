@@ -334,7 +334,10 @@ async fn api_versions_in_an_unknown_version_is_neither_a_client_nor_a_login() {
     let report = login_report(&broker);
     assert_eq!((report.logins, report.refused_logins), (Some(0), 0));
     let (now, image) = (services.clock.wall(), services.metadata.image());
-    let listed = services.metrics.open_connections.report(now, &image);
+    let listed = services
+        .metrics
+        .open_connections
+        .report(&ClientQuery::default(), now, &image);
     assert!(listed.clients.is_empty() && listed.closed.is_empty());
 }
 
