@@ -18,12 +18,13 @@ use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 /// How long a broker whose session may have lapsed waits for a controller. After that, the
 /// controllers are more likely down than electing, and writes go on.
 pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
-/// How long after the start of a hold its writes are refused. It exceeds [`OUTAGE_WAIT`], so that an
-/// outage of the controllers refuses none.
+/// How long after the start of a hold its writes are refused. It exceeds [`OUTAGE_WAIT`], so that
+/// an outage of the controllers refuses none.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
 /// How often [`Holds::tick`] is due while the session may have lapsed.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// A longer gap between two ticks means that the process was paused, and could not ask a controller.
+/// A longer gap between two ticks means that the process was paused, and could not ask a
+/// controller.
 const MAX_TICK_GAP: Duration = Duration::from_secs(1);
 
 type Key = (TopicId, PartitionIndex);

@@ -15,7 +15,7 @@ use kuorum_metadata::rpc::archive::{
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
-use super::{Decision, brokers};
+use super::{Decision, registrations};
 
 /// How many topics that were deleted without a restore point health can name.
 const MAX_UNSAVED_DELETIONS: usize = 100;
@@ -104,7 +104,7 @@ pub fn alter(
     image: &MetadataImage,
     request: &AlterArchivesRequest,
 ) -> Result<Decision<AlterArchivesReply>, Refusal> {
-    brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
+    registrations::known_incarnation(image, request.broker_id, request.broker_epoch)?;
     if request.partitions.len() > MAX_ALTERED_PARTITIONS {
         return Err(Refusal::invalid_request(format!(
             "a request may name at most {MAX_ALTERED_PARTITIONS} partitions"

@@ -22,6 +22,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, Now};
 
 use super::election::{self, ElectionConfig, Eligibility};
 use super::heartbeats::{FenceReason, Heartbeats};
+use super::registrations::{known_incarnation, registered};
 use super::{Decision, features, handovers};
 
 /// Registers a broker, initially fenced. Once the returned records are applied, the caller must
@@ -523,37 +524,6 @@ pub fn assign_directories(
         None => records,
         Some(cause) => with_partition_changes(image, soft, records, id, cause),
     }))
-}
-
-/// Returns the registration of the broker with this id, or an error if there is none.
-pub(super) fn registered(image: &MetadataImage, id: BrokerId) -> Result<&BrokerImage, Refusal> {
-    let broker = image.broker(id).map(|broker| &**broker);
-    broker.ok_or_else(|| {
-        Refusal::new(
-            ErrorCode::BrokerIdNotRegistered,
-            format!("broker {id} is not registered"),
-        )
-    })
-}
-
-/// Returns the broker's registration, or an error unless the request comes from the process that is
-/// currently registered under that id.
-pub(super) fn known_incarnation(
-    image: &MetadataImage,
-    id: BrokerId,
-    epoch: kuorum_protocol::BrokerEpoch,
-) -> Result<&BrokerImage, Refusal> {
-    let broker = registered(image, id)?;
-    if broker.epoch != epoch {
-        return Err(Refusal::new(
-            ErrorCode::StaleBrokerEpoch,
-            format!(
-                "broker {id} is registered with epoch {}, not {epoch}",
-                broker.epoch
-            ),
-        ));
-    }
-    Ok(broker)
 }
 
 /// Returns `records`, which change the state of the broker `id`, followed by the leader and ISR

@@ -22,7 +22,7 @@ use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::MAX_STRING_BYTES;
 
-use super::{Decision, archived_topics, brokers, floor, mirrored_topics};
+use super::{Decision, archived_topics, floor, mirrored_topics, registrations};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -339,7 +339,7 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
             ErrorCode::UnknownTopicOrPartition,
             format!("there is no topic {name}"),
         )),
-        ConfigResource::Broker(id) => brokers::registered(image, *id).map(drop),
+        ConfigResource::Broker(id) => registrations::registered(image, *id).map(drop),
         ConfigResource::ControllerFile => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             "values from a controller's config file can only be changed in that file",

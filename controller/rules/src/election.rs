@@ -190,9 +190,9 @@ pub fn elect(
     unchanged(None)
 }
 
-/// Returns a partition's leader if replacing it is a planned change, which waits until the successor
-/// has the records that were acknowledged with `acks=1`. A leader that is gone or impaired is
-/// replaced at once, because its followers may never get them.
+/// Returns a partition's leader if replacing it is a planned change, which waits until the
+/// successor has the records that were acknowledged with `acks=1`. A leader that is gone or
+/// impaired is replaced at once, because its followers may never get them.
 pub(super) fn awaited_leader(
     image: &MetadataImage,
     soft: &Heartbeats,

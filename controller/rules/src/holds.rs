@@ -2,8 +2,8 @@
 //! change, and of the successors that those leaders have named.
 //!
 //! Invariant: a successor counts only while its leader is certain to hold. It was reported in
-//! response to what was then the latest request, that request is recent, and every reply since has asked for the
-//! hold. Nothing here is persisted, so a newly active controller asks again.
+//! response to what was then the latest request, that request is recent, and every reply since has
+//! asked for the hold. Nothing here is persisted, so a newly active controller asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -108,7 +108,8 @@ impl Holds {
         self.expire(now);
     }
 
-    /// Forgets the successors whose leaders may have stopped holding. Call this before any decision.
+    /// Forgets the successors whose leaders may have stopped holding. Call this before any
+    /// decision.
     pub fn expire(&mut self, now: Monotonic) {
         for leader in self.leaders.values_mut() {
             if now >= leader.successors_expire {

@@ -19,7 +19,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, Now, Partit
 
 use super::election::{self, Elected, Eligibility, replica_eligibility};
 use super::heartbeats::Heartbeats;
-use super::{Decision, brokers, handovers, reassignment};
+use super::{Decision, handovers, reassignment, registrations};
 
 /// Handles AlterPartition, in which a partition leader proposes new ISRs. Each partition's change
 /// is accepted or rejected independently. An accepted change increments the partition epoch but not
@@ -31,7 +31,7 @@ pub fn alter_partition(
     request: &AlterPartitionRequest,
     now: Now,
 ) -> Result<Decision<AlterPartitionReply>, Refusal> {
-    brokers::known_incarnation(image, request.broker_id, request.broker_epoch)
+    registrations::known_incarnation(image, request.broker_id, request.broker_epoch)
         .map_err(|refusal| Refusal::new(ErrorCode::StaleBrokerEpoch, refusal.message))?;
     let mut after = image.clone();
     let mut records = Vec::new();

@@ -42,6 +42,7 @@ pub mod producer_ids;
 pub mod reassignment;
 pub mod recovery;
 pub mod reductions;
+mod registrations;
 pub mod reports;
 pub mod restarted;
 pub mod restarts;

@@ -12,14 +12,14 @@ use kuorum_metadata::rpc::{
 use kuorum_protocol::ProducerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::{Decision, brokers, recovery};
+use super::{Decision, recovery, registrations};
 
 /// Hands a broker the next block.
 pub fn allocate(
     image: &MetadataImage,
     request: &AllocateProducerIdsRequest,
 ) -> Result<Decision<AllocateProducerIdsReply>, Refusal> {
-    brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
+    registrations::known_incarnation(image, request.broker_id, request.broker_epoch)?;
     // During a cluster recovery, the restored producer id counter may be below ids that are already
     // in use. Allocate none until the recovery has raised it.
     recovery::check_not_pending(image)?;

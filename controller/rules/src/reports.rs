@@ -14,7 +14,7 @@ use kuorum_metadata::rpc::{
 };
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::{Decision, brokers};
+use super::{Decision, registrations};
 
 /// Records the events in a broker's report that were not recorded before. One invalid event rejects
 /// the whole report.
@@ -27,7 +27,7 @@ pub fn report(
     image: &MetadataImage,
     request: &ReportEventsRequest,
 ) -> Result<Decision<()>, Refusal> {
-    let broker = brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
+    let broker = registrations::known_incarnation(image, request.broker_id, request.broker_epoch)?;
     check(&request.events)?;
     check_deletions(&request.deletions)?;
     check_rebalances(&request.rebalances)?;

@@ -65,7 +65,8 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 /// SCRAM users to write, activation is retried until every voter has reported that it supports
 /// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
-/// How many prompts a session stream may lag behind. One that misses some prompts its broker anyway.
+/// How many prompts a session stream may lag behind. One that misses some prompts its broker
+/// anyway.
 const MAX_PROMPTS: usize = 256;
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's

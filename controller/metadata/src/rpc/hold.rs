@@ -37,7 +37,8 @@ pub struct HoldReport {
     /// The latest request that the broker has received.
     pub request: Option<HoldRequestId>,
     pub partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Successors>>,
-    /// Set when a controlled shutdown nears its deadline. The controller then elects without waiting.
+    /// Set when a controlled shutdown nears its deadline. The controller then elects without
+    /// waiting.
     pub is_out_of_time: bool,
 }
 

@@ -12,7 +12,7 @@ use super::blocker::Obstacle;
 use super::settings::{Mode, Settings};
 use super::standings::{Standing, Standings};
 use super::{Plan, plan};
-use crate::{Decision, Heartbeats, brokers, reassignment};
+use crate::{Decision, Heartbeats, brokers, reassignment, registrations};
 
 /// The maximum number of partitions listed in an error message.
 const MAX_NAMED: usize = 5;
@@ -72,7 +72,7 @@ pub fn decommission(
     usage: &Usage,
     id: BrokerId,
 ) -> Result<Decision<()>, Refusal> {
-    if brokers::registered(image, id)?.decommissioning {
+    if registrations::registered(image, id)?.decommissioning {
         return Ok(Decision::unchanged(()));
     }
     if image.feature(KUORUM_VERSION) < OPERATIONS_LEVEL {
@@ -143,7 +143,7 @@ pub fn cancel_decommission(image: &MetadataImage, id: BrokerId) -> Result<Decisi
         broker_id: id,
         decommissioning: false,
     };
-    let is_decommissioning = brokers::registered(image, id)?.decommissioning;
+    let is_decommissioning = registrations::registered(image, id)?.decommissioning;
     Ok(Decision {
         records: Vec::from_iter(is_decommissioning.then_some(record)),
         response: (),

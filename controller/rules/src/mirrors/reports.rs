@@ -14,7 +14,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 
 use super::{Decision, Refusal, rejoin};
-use crate::brokers;
+use crate::registrations;
 
 /// Records a broker's reports. Each partition succeeds or fails by itself.
 ///
@@ -24,7 +24,7 @@ pub fn alter(
     image: &MetadataImage,
     request: &AlterMirrorsRequest,
 ) -> Result<Decision<AlterMirrorsReply>, Refusal> {
-    brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
+    registrations::known_incarnation(image, request.broker_id, request.broker_epoch)?;
     if request.partitions.len() > MAX_ALTERED_PARTITIONS {
         return Err(Refusal::invalid_request(format!(
             "a request may name at most {MAX_ALTERED_PARTITIONS} partitions"
