@@ -140,7 +140,12 @@ impl<'a> Attempt<'a> {
             Ok(user) => Ok(crc32c(user.name().as_bytes())),
             Err(reason) => Err(self.refusal(reason)),
         };
-        (metrics.logins).count(self.listener, self.is_reauthentication, result);
+        (metrics.logins).count(
+            self.listener,
+            self.address,
+            self.is_reauthentication,
+            result,
+        );
         self.audit(log);
     }
 

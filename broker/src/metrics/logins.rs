@@ -1,10 +1,11 @@
 //! Counts logins by listener.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hashlink::LruCache;
-use kuorum_metadata::rpc::internal::{ListenerReport, LoginRefusal, RecentLogins};
+use kuorum_metadata::rpc::internal::{ListenerReport, LoginRefusal, RecentLogins, RefusalKind};
 use kuorum_transport::Instant;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -37,6 +38,9 @@ const REFUSALS_REPORTED: Duration = Duration::from_secs(5 * 60);
 /// How many users, and how many distinct refusals, a listener remembers.
 const MAX_RECENT: usize = 256;
 
+/// Fewer refusals that may be this broker's fault are taken for accidents.
+const MIN_SUSPICIOUS: u64 = 5;
+
 /// The logins on the listeners with TLS or SASL.
 #[derive(Debug, Default)]
 pub struct Logins {
@@ -50,8 +54,15 @@ struct ListenerLogins {
     admitted: u64,
     refused: u64,
     users: LruCache<u32, ()>,
-    /// When each last happened.
-    refusals: LruCache<LoginRefusal, Instant>,
+    refusals: LruCache<LoginRefusal, Seen>,
+}
+
+/// How often a refusal has happened, and when and from where it last did.
+#[derive(Debug)]
+struct Seen {
+    count: u64,
+    at: Instant,
+    address: IpAddr,
 }
 
 impl Default for ListenerLogins {
@@ -92,6 +103,7 @@ impl Logins {
     pub(crate) fn count(
         &self,
         listener: &str,
+        address: IpAddr,
         is_reauthentication: bool,
         result: Result<u32, LoginRefusal>,
     ) {
@@ -109,7 +121,9 @@ impl Logins {
                 }
                 Err(refusal) => {
                     logins.refused += 1;
-                    logins.refusals.insert(refusal, Instant::now());
+                    let count = logins.refusals.peek(&refusal).map_or(0, |seen| seen.count) + 1;
+                    let at = Instant::now();
+                    logins.refusals.insert(refusal, Seen { count, at, address });
                 }
             }
         }
@@ -128,14 +142,15 @@ impl Logins {
         let Some(logins) = listeners.get(&report.name) else {
             return;
         };
-        let recent = (logins.refusals.iter()).filter(|(_, at)| at.elapsed() < REFUSALS_REPORTED);
-        let refusals = Vec::from_iter(recent.map(|(refusal, _)| *refusal));
+        let recent =
+            (logins.refusals.iter()).filter(|(_, seen)| seen.at.elapsed() < REFUSALS_REPORTED);
+        let mut recent = Vec::from_iter(recent);
         report.logins = Some(logins.admitted);
-        report.refused_logins = if refusals.is_empty() {
-            0
-        } else {
-            logins.refused
-        };
+        report.refused_logins = if recent.is_empty() { 0 } else { logins.refused };
+        if logins.admitted == 0 {
+            drop_incidental(&mut recent);
+        }
+        let refusals = recent.into_iter().map(|(refusal, _)| *refusal).collect();
         report.recent_logins = Some(RecentLogins {
             users: logins.users.iter().map(|(user, ())| *user).collect(),
             refusals,
@@ -147,7 +162,61 @@ impl Logins {
     }
 }
 
+/// Drops the refusals that would wrongly put a listener without logins under suspicion. A client
+/// that retries an outdated password also breaks off a TLS handshake now and then.
+fn drop_incidental(refusals: &mut Vec<(&LoginRefusal, &Seen)>) {
+    let named = refusals
+        .iter()
+        .filter(|(refusal, _)| refusal.kind != RefusalKind::Unnamed);
+    let named = BTreeSet::from_iter(named.map(|(_, seen)| seen.address));
+    refusals.retain(|(refusal, seen)| {
+        refusal.kind != RefusalKind::Unnamed || !named.contains(&seen.address)
+    });
+    let suspicious = refusals
+        .iter()
+        .filter(|(refusal, _)| refusal.kind != RefusalKind::Outdated);
+    if suspicious.map(|(_, seen)| seen.count).sum::<u64>() < MIN_SUSPICIOUS {
+        refusals.retain(|(refusal, _)| refusal.kind == RefusalKind::Outdated);
+    }
+}
+
 fn add(family: &ByListener, listener: &str, count: u64) {
     let labels = [("listener", listener.to_owned())];
     family.get_or_create(&labels).inc_by(count);
+}
+
+#[cfg(test)]
+mod tests {
+    use RefusalKind::{Outdated, Unnamed, User};
+
+    use super::*;
+
+    #[test]
+    fn accidents_beside_an_old_password_are_not_reported() {
+        // Besides an old password from host 1: a refusal's kind, its host, how often it happens,
+        // and whether it is reported.
+        for row @ (kind, host, count, is_reported) in [
+            (Unnamed, 1, 50, false),
+            (Unnamed, 2, 4, false),
+            (Unnamed, 2, 5, true),
+            (User, 1, 4, false),
+            (User, 1, 5, true),
+        ] {
+            let logins = Logins::default();
+            logins.opened("");
+            for (kind, host) in [(Outdated, 1)].into_iter().chain(vec![(kind, host); count]) {
+                let refusal = LoginRefusal {
+                    kind,
+                    client: 0,
+                    reason: 0,
+                };
+                logins.count("", IpAddr::from([10, 0, 0, host]), false, Err(refusal));
+            }
+            let mut report = ListenerReport::default();
+            logins.complete(&mut report);
+            assert_eq!(report.refused_logins, 1 + count as u64);
+            let reported = report.recent_logins.unwrap().refusals.len();
+            assert_eq!(reported, 1 + usize::from(is_reported), "{row:?}");
+        }
+    }
 }

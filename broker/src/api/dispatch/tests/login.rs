@@ -299,6 +299,9 @@ async fn a_refusal_tells_whether_this_brokers_settings_may_be_the_cause() {
         org.apache.kafka.common.security.plain.PlainLoginModule required user_carol=\"right\";\n";
     let broker = broker(&format!("{SASL}{jaas}")).await;
     broker.services.metrics.logins.opened(CLIENT);
+    let mut client = Client::connect(&broker, CLIENT, None);
+    let right = plain("alice", "right");
+    client.log_in(1, &right, None).await.unwrap();
     for (login, expected) in [
         (scram(Sha512, "alice", "old"), RefusalKind::Outdated),
         (scram(Sha512, "nobody", "old"), RefusalKind::Outdated),
@@ -312,11 +315,6 @@ async fn a_refusal_tells_whether_this_brokers_settings_may_be_the_cause() {
         let refusals = login_report(&broker).recent_logins.unwrap().refusals;
         assert_eq!(refusals.last().unwrap().kind, expected, "{login:?}");
     }
-    let mut client = Client::connect(&broker, CLIENT, None);
-    client
-        .log_in(1, &plain("alice", "right"), None)
-        .await
-        .unwrap();
     let recent = login_report(&broker).recent_logins.unwrap();
     assert_eq!(recent.users, [recent.refusals[0].client]);
 }
