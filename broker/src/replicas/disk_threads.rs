@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::{JoinError, block_in_place, spawn_blocking};
 
 /// Maximum concurrent blocking operations per directory. A disk gains little from more.
 const MAX_OPERATIONS: usize = 8;
@@ -41,8 +41,17 @@ impl DiskThreads {
             drop(place);
             result
         });
-        done.await
-            .unwrap_or_else(|panic| resume_unwind(panic.into_panic()))
+        joined(done.await).await
+    }
+}
+
+/// Returns the result of a blocking task, or resumes its panic. Such a task is cancelled only when
+/// the runtime shuts down, which also drops the caller, so the future then stays pending.
+pub(super) async fn joined<R>(result: Result<R, JoinError>) -> R {
+    match result.map_err(JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => resume_unwind(panic),
+        Err(Err(_)) => std::future::pending().await,
     }
 }
 
@@ -130,5 +139,20 @@ impl BlockingGuard {
 impl Drop for BlockingGuard {
     fn drop(&mut self) {
         BLOCKING_WORKERS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// A node that stopped with a clear message printed a panic just before it.
+    #[tokio::test]
+    async fn a_cancelled_task_is_not_taken_for_one_that_panicked() {
+        let task = tokio::spawn(std::future::pending::<()>());
+        task.abort();
+        assert_eq!(joined(task.await).now_or_never(), None);
     }
 }

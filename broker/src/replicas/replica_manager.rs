@@ -39,6 +39,7 @@ use crate::metrics::Metrics;
 use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::assign_directories::{Placement, Placements};
 use crate::replicas::deletion_lock::DeletionLock;
+use crate::replicas::disk_threads::joined;
 use crate::replicas::disk_watch;
 use crate::replicas::hosted::{EffectSinks, Hosted};
 use crate::replicas::journal::Committer;
@@ -321,10 +322,7 @@ impl ReplicaManager {
     async fn unless_hung<R>(&self, directory: DirectoryId, work: &mut JoinHandle<R>) -> Option<R> {
         loop {
             match tokio::time::timeout(disk_watch::CHECK_INTERVAL, &mut *work).await {
-                Ok(Ok(result)) => return Some(result),
-                Ok(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is shutting down.
-                Ok(Err(_)) => std::future::pending().await,
+                Ok(result) => return Some(joined(result).await),
                 Err(_) if self.hangs(directory) => return None,
                 Err(_) => {}
             }
@@ -358,9 +356,7 @@ impl ReplicaManager {
                 )
             })
         });
-        let here = here
-            .await
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+        let here = joined(here.await).await;
         self.start_requested.notify_one();
         let mut everywhere = Vec::with_capacity(here.len());
         for (hosted, start) in here {

@@ -13,6 +13,7 @@ use kuorum_protocol::{DirectoryId, PartitionIndex};
 use tracing::{info, warn};
 
 use super::{Hosted, Key, ReplicaManager};
+use crate::replicas::disk_threads::joined;
 
 /// On a broker with several log directories, how long a newly added replica waits for an
 /// AlterReplicaLogDirs request before it starts fetching. The wait is needed because Kafka's
@@ -39,9 +40,7 @@ impl ReplicaManager {
             let place = |(topic, index, path): &DirRequest| this.place_one(topic, *index, path);
             requests.iter().map(place).collect()
         });
-        placed
-            .await
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+        joined(placed.await).await
     }
 
     fn place_one(

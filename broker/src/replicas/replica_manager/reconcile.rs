@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::warn;
 
 use super::ReplicaManager;
-use crate::replicas::disk_threads::blocking;
+use crate::replicas::disk_threads::{blocking, joined};
 use kuorum_partition::replica_set::Opened;
 
 /// The workers that were left waiting for a hung disk.
@@ -60,9 +60,7 @@ impl ReplicaManager {
             this.set.restore_topic_ids(&this.hosts, &mut opened, &image);
             opened
         });
-        restored
-            .await
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+        joined(restored.await).await
     }
 
     /// Removes a directory's deleted files that are due, or all if it `is_short` of space. Blocks.

@@ -32,6 +32,7 @@ use tracing::{error, info, warn};
 
 use crate::cluster::event_reporter::EventReports;
 use crate::cluster::freshness::Freshness;
+use crate::replicas::disk_threads::blocking;
 use catalogue::Catalogue;
 use kuorum_partition::{REPLACED_BY_MIRROR, Salvager, Stopwatch};
 
@@ -198,10 +199,7 @@ impl Salvage {
         let (metadata, mut caught_up) = (&freshness.metadata, false);
         let scan = async |image: Option<Arc<MetadataImage>>| {
             let this = Arc::clone(&self);
-            let scanned = tokio::task::spawn_blocking(move || this.scan(image.as_deref())).await;
-            if let Err(panic) = scanned {
-                std::panic::resume_unwind(panic.into_panic());
-            }
+            blocking(move || this.scan(image.as_deref())).await;
         };
         loop {
             scan(None).await;
