@@ -40,6 +40,7 @@ pub use error::{Failure, StartError};
 pub use runtime::build_runtime;
 
 use crate::api::services::BrokerServices;
+use crate::cluster::clock_watch::ClockWatch;
 use crate::cluster::control_runtime::ControlRuntime;
 use crate::cluster::controller_client::own_http_client;
 use crate::cluster::http_client;
@@ -234,6 +235,8 @@ impl Broker {
             &coordinators,
         ));
 
+        let clock_watch = ClockWatch::new(services.clock.clone(), &cluster, broker_http.clone());
+        supervisor.spawn_until_shutdown("clock watch", clock_watch.run());
         cluster.start(&supervisor, &stop);
         replicas.start(&config, &cluster, &metadata_runtime, &supervisor, &stop);
         coordinators.start(&supervisor, &stop);

@@ -60,6 +60,41 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
+/// Wall clocks that differ by no more than this agree.
+pub const MAX_SKEW_MS: u64 = 60_000;
+
+/// What a wall clock showed at monotonic time zero. It changes only when that clock is set or
+/// drifts, so readings taken at different moments can be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WallOrigin(pub i64);
+
+impl WallOrigin {
+    /// Returns the origin of the wall clock that gave `reading`.
+    #[must_use]
+    pub fn of(reading: Now) -> Self {
+        let elapsed = reading.monotonic.0.as_millis() as i64;
+        Self(reading.wall.0.saturating_sub(elapsed))
+    }
+
+    /// Returns what this clock shows at `monotonic`.
+    #[must_use]
+    pub fn at(self, monotonic: Monotonic) -> Timestamp {
+        Timestamp(self.0.saturating_add(monotonic.0.as_millis() as i64))
+    }
+
+    /// Whether the two clocks agree within a minute.
+    #[must_use]
+    pub fn is_near(self, other: Self) -> bool {
+        self.0.abs_diff(other.0) <= MAX_SKEW_MS
+    }
+
+    /// Returns how far this clock is ahead of `other`, unless they agree.
+    #[must_use]
+    pub fn skew_seconds(self, other: Self) -> Option<i64> {
+        (!self.is_near(other)).then(|| self.0.saturating_sub(other.0) / 1000)
+    }
+}
+
 impl Monotonic {
     /// Returns the time elapsed since `earlier`; zero if `earlier` is in fact later.
     #[must_use]

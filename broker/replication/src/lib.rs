@@ -16,6 +16,7 @@ pub mod follower_progress;
 
 pub mod acks;
 pub mod archive;
+pub mod clocks;
 pub mod fetch_class;
 pub mod follower;
 pub mod history;

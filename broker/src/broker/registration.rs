@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
 use crate::cluster::ControllerClient;
-use crate::cluster::clock_watch;
 use crate::cluster::lifecycle::{Lifecycle, RegistrationInfo};
 use crate::config::{BrokerConfig, INTERNAL};
 
@@ -38,8 +37,6 @@ pub(super) async fn run(
     let some_offline = !services.replicas.log_dirs().all_online();
     let directories = services.replicas.log_dirs().directories();
     let config = &services.config;
-    let membership = Arc::clone(&services.membership);
-    let clock_watch = clock_watch::run(services.clock.clone(), controllers.clone(), &membership);
     let mut features = features::supported();
     if config.security.has_http_tls() {
         features.insert(HTTP_TLS.to_owned(), 1);
@@ -72,11 +69,7 @@ pub(super) async fn run(
         },
     };
     drop(services);
-    tokio::select! {
-        biased;
-        _ = clock_watch => {}
-        () = lifecycle.run(leave) => {}
-    }
+    lifecycle.run(leave).await;
 }
 
 /// Returns the advertised address of `http.listener`. A wildcard host is replaced with the

@@ -22,6 +22,7 @@ use kuorum_metadata::rpc::unverified::UnverifiedLogs;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest, SessionRequest};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, PartitionIndex, TopicId};
+use kuorum_replication::clocks::ExpiryClock;
 use kuorum_replication::hold::Holds;
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -65,6 +66,7 @@ pub struct Membership {
     holds: watch::Sender<Holds>,
     disk_orders: watch::Sender<Option<DiskOrders>>,
     clock_skew: Mutex<ClockSkew>,
+    expiry_clock: Mutex<Option<ExpiryClock>>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
     heartbeat_failed: AtomicBool,
@@ -95,6 +97,7 @@ impl Membership {
             holds: watch::Sender::default(),
             disk_orders: watch::Sender::new(None),
             clock_skew: Mutex::default(),
+            expiry_clock: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             heartbeat_failed: AtomicBool::new(false),
@@ -226,8 +229,9 @@ impl Membership {
         self.condition.lock().clone()
     }
 
-    pub(super) fn set_clock_skew(&self, skew: ClockSkew) {
-        let own = skew.own;
+    pub(super) fn set_clocks(&self, expiry_clock: ExpiryClock, skew: ClockSkew) {
+        *self.expiry_clock.lock() = Some(expiry_clock);
+        let (own, expiry) = (skew.own, skew.expiry);
         let before = std::mem::replace(&mut *self.clock_skew.lock(), skew);
         if let (None, Some(seconds_ahead)) = (before.own, own) {
             warn!(
@@ -235,6 +239,18 @@ impl Membership {
                 "ignoring this machine's clock until the controllers confirm it"
             );
         }
+        if let (None, Some(expiry)) = (before.expiry, expiry) {
+            warn!(
+                seconds_behind = -expiry.seconds,
+                "clocks disagree or have jumped forward; data expires by the earlier time until \
+                 the later one has been confirmed for six hours"
+            );
+        }
+    }
+
+    /// Returns the clock by which data expires, once it has been compared with the controllers'.
+    pub(crate) fn expiry_clock(&self) -> Option<ExpiryClock> {
+        *self.expiry_clock.lock()
     }
 
     pub(super) fn clock_skew(&self) -> ClockSkew {

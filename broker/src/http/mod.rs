@@ -29,11 +29,12 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Json, Response};
-use axum::{Router, routing::get};
+use axum::{Router, routing::get, routing::post};
 use kuorum_metadata::rpc::internal::{
     EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_PARTITIONS,
     PartitionReport, PartitionsQuery, ReplicaReport,
 };
+use kuorum_metadata::rpc::presence::PATH_EXPIRY_TIME;
 use kuorum_process::Supervisor;
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::Accepting;
@@ -117,6 +118,7 @@ fn router(
         .route(PATH_PARTITIONS, get(partitions))
         .route(PATH_EPOCHS, get(epochs))
         .route(PATH_AUDIT, get(audit))
+        .route(PATH_EXPIRY_TIME, post(expiry_time))
         .merge(health::routes())
         .merge(inventory::routes())
         .merge(archive_check::routes())
@@ -144,6 +146,14 @@ fn router(
         .merge(scrapes)
         .merge(internal)
         .with_state(Arc::downgrade(services))
+}
+
+async fn expiry_time(State(services): WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let (expiry, now) = (services.membership.expiry_clock(), services.clock.now());
+    Json(expiry.map(|clock| clock.to_report(now.monotonic))).into_response()
 }
 
 /// Reports ready when the broker is registered, unfenced and has applied its own registration.

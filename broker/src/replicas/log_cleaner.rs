@@ -133,7 +133,7 @@ impl LogCleaner {
     fn due(&self) -> Vec<Arc<Hosted>> {
         let mut due = self.replicas.all_current();
         for hosted in &due {
-            let now = self.clock.now();
+            let now = self.clock.earliest_now();
             hosted.try_with(|partition, fx| partition.roll_for_compaction(now, fx));
         }
         due.retain(|hosted| self.plan(hosted).is_some());
@@ -201,7 +201,7 @@ impl LogCleaner {
         let mut backlog = Backlog::default();
         let mut directories = BTreeMap::new();
         for hosted in self.replicas.all().iter().filter(|it| !it.hangs()) {
-            let now = self.clock.now();
+            let now = self.clock.earliest_now();
             // The lock may be held by a write to a disk that is not yet known to hang.
             hosted.try_with(|partition, _| {
                 let log = partition.log();
@@ -218,11 +218,12 @@ impl LogCleaner {
     }
 
     fn plan(&self, hosted: &Arc<Hosted>) -> Option<Compaction<AnyDir>> {
-        let now = self.clock.now();
+        let now = self.clock.earliest_now();
         if hosted.hangs() || now.monotonic < hosted.damage.lock().is_source_until {
             return None;
         }
         let round = hosted.try_with(|partition, _| partition.plan_compaction(now))??;
+        let round = round.with_horizons_from(self.clock.wall());
         let round = match self.all_are_in_sync(hosted) {
             true => round,
             false => round.with_all_tombstones(),

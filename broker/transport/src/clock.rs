@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use kuorum_protocol::time::WallOrigin;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -16,32 +17,7 @@ use tokio::time::Instant;
 /// The initial wall time of a seeded clock: 2026-01-01T00:00:00Z, in milliseconds.
 const SEEDED_WALL_START: i64 = 1_767_225_600_000;
 
-/// Wall clocks that differ by no more than this agree.
-const MAX_SKEW_MS: u64 = 60_000;
 const UNCONFIRMED: i64 = i64::MIN;
-
-/// What a wall clock showed at monotonic time zero. It changes only when that clock is set or
-/// drifts, so readings taken at different moments can be compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WallOrigin(i64);
-
-impl WallOrigin {
-    /// Returns the origin of the wall clock that gave `reading`.
-    pub fn of(reading: Now) -> Self {
-        let elapsed = reading.monotonic.0.as_millis() as i64;
-        Self(reading.wall.0.saturating_sub(elapsed))
-    }
-
-    /// Whether the two clocks agree within a minute.
-    pub fn is_near(self, other: Self) -> bool {
-        self.0.abs_diff(other.0) <= MAX_SKEW_MS
-    }
-
-    /// Returns how far this clock is ahead of `other`, unless they agree.
-    pub fn skew_seconds(self, other: Self) -> Option<i64> {
-        (!self.is_near(other)).then(|| self.0.saturating_sub(other.0) / 1000)
-    }
-}
 
 /// A clock and a source of randomness. Clones share both.
 #[derive(Clone, Debug)]
@@ -55,8 +31,8 @@ struct Inner {
     wall: Wall,
     /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
     confirmed: AtomicI64,
-    /// The earliest [`WallOrigin`] that another machine has shown.
-    earliest: AtomicI64,
+    /// The latest [`WallOrigin`] by which data may expire.
+    expiry_limit: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]
     jump: jump::Jump,
@@ -88,7 +64,7 @@ impl Clock {
                 start: Instant::now(),
                 wall,
                 confirmed: AtomicI64::new(UNCONFIRMED),
-                earliest: AtomicI64::new(i64::MAX),
+                expiry_limit: AtomicI64::new(i64::MAX),
                 random: Mutex::new(StdRng::seed_from_u64(seed)),
                 #[cfg(feature = "chaos")]
                 jump: jump::Jump::default(),
@@ -102,7 +78,7 @@ impl Clock {
         let mut now = self.machine_now();
         let confirmed = self.inner.confirmed.load(Ordering::Relaxed);
         if confirmed != UNCONFIRMED && !WallOrigin::of(now).is_near(WallOrigin(confirmed)) {
-            now.wall = Timestamp(confirmed.saturating_add(now.monotonic.0.as_millis() as i64));
+            now.wall = WallOrigin(confirmed).at(now.monotonic);
         }
         now
     }
@@ -117,20 +93,18 @@ impl Clock {
         self.inner.confirmed.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Records another machine's time, for [`Self::earliest_now`].
-    pub fn observe(&self, origin: WallOrigin) {
-        self.inner.earliest.fetch_min(origin.0, Ordering::Relaxed);
+    /// Keeps [`Self::earliest_now`] from getting ahead of `origin`. The caller must keep it current.
+    pub fn limit_expiry(&self, origin: WallOrigin) {
+        self.inner.expiry_limit.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Like [`Self::now`], for decisions to delete. Until a time is confirmed, any of the observed
-    /// clocks may be the right one, so the earliest counts.
+    /// Like [`Self::now`], for decisions to delete. It does not follow a jump forward until the
+    /// [limit](Self::limit_expiry) does.
     pub fn earliest_now(&self) -> Now {
-        let is_confirmed = self.inner.confirmed.load(Ordering::Relaxed) != UNCONFIRMED;
         let mut now = self.now();
-        if !is_confirmed {
-            let origin = self.inner.earliest.load(Ordering::Relaxed);
-            let earliest = origin.saturating_add(now.monotonic.0.as_millis() as i64);
-            now.wall = now.wall.min(Timestamp(earliest));
+        let limit = WallOrigin(self.inner.expiry_limit.load(Ordering::Relaxed));
+        if !WallOrigin::of(now).is_near(limit) {
+            now.wall = now.wall.min(limit.at(now.monotonic));
         }
         now
     }
@@ -293,14 +267,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_earliest_clock_counts_until_one_is_confirmed() {
+    async fn expiry_does_not_get_ahead_of_its_limit() {
         let clock = Clock::seeded(1);
-        for (other, expected) in [(900_000, 0), (-900_000, -900_000), (0, -900_000)] {
-            clock.observe(WallOrigin(SEEDED_WALL_START + other));
+        clock.limit_expiry(WallOrigin::of(clock.now()));
+        clock.sleep(Duration::from_millis(7)).await;
+        for (step, expected) in [(1_000, 1_007), (899_000, 7), (-1_800_000, -899_993)] {
+            clock.move_wall(step);
             assert_eq!(clock.earliest_now().wall.0 - SEEDED_WALL_START, expected);
         }
-        clock.confirm(WallOrigin(SEEDED_WALL_START));
-        assert_eq!(clock.earliest_now().wall.0, SEEDED_WALL_START);
     }
 
     #[test]

@@ -118,6 +118,10 @@ pub enum Mutation {
     TermsProveHistory,
     /// A broker deletes and compacts without confirming that its metadata is current.
     MetadataUnconfirmed,
+    /// Data expires by a confirmed time at once, however far that has jumped.
+    ClockJumpExpiresAtOnce,
+    /// A starting broker ignores the earlier clocks of controllers and other brokers.
+    RestartTrustsOwnClock,
     /// A reassignment leaves one replica without reading it first.
     LastReplicaUnchecked,
     /// Brokers keep no reserve on their disks, and write until a write fails.
@@ -450,6 +454,8 @@ impl Mutation {
         Self::EpochsProveHistory,
         Self::TermsProveHistory,
         Self::MetadataUnconfirmed,
+        Self::ClockJumpExpiresAtOnce,
+        Self::RestartTrustsOwnClock,
         Self::LastReplicaUnchecked,
         Self::DisksFillUp,
         Self::LeavingLeaderKeepsTheDead,

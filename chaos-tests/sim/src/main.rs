@@ -12,13 +12,13 @@ use clap::Parser;
 use kuorum_checks::seeds::{self, Digest};
 use kuorum_sim::checkers::Violation;
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::{Options, Outcome, replication, shares, transactions};
+use kuorum_sim::{Options, Outcome, clocks, replication, shares, transactions};
 
 /// A seed normally takes under a second, so one that runs this long has hung.
 const HANGS: Duration = Duration::from_secs(120);
 
 const GROUPS: &str = "groups";
-const WORLDS: [&str; 7] = [
+const WORLDS: [&str; 8] = [
     "replication",
     "balancer",
     "damage",
@@ -26,10 +26,11 @@ const WORLDS: [&str; 7] = [
     GROUPS,
     "shares",
     "transactions",
+    "clocks",
 ];
 
-/// Seeded simulation of replication and elections, of mirrors, of consumer and share groups, and of
-/// transactions.
+/// Seeded simulation of replication and elections, of mirrors, of consumer and share groups, of
+/// transactions, and of clocks that jump.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How many seeds to run.
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
                 && replay(GROUPS, groups::run, seed, &arguments)
                 && replay("shares", shares::run, seed, &arguments)
                 && replay("transactions", transactions::run, seed, &arguments)
+                && replay("clocks", clocks::run, seed, &arguments)
         }
         None => search(&arguments),
     };
@@ -160,7 +162,8 @@ fn search(arguments: &Arguments) -> bool {
             + search_world("mirror", replication::run_with_mirror, arguments)
             + search_world(GROUPS, groups::run, arguments)
             + search_world("shares", shares::run, arguments)
-            + search_world("transactions", transactions::run, arguments);
+            + search_world("transactions", transactions::run, arguments)
+            + search_world("clocks", clocks::run, arguments);
         (failed, explored.join())
     });
     let explored = explored.unwrap_or_else(|panic| std::panic::resume_unwind(panic));

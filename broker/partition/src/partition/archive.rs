@@ -239,7 +239,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    fn retention(&self, now: Now) -> Option<Retention> {
+    fn retention(&self, now: Timestamp) -> Option<Retention> {
         let (config, remote) = (self.log.config(), self.remote_log()?);
         let applies = remote.tiered && config.delete && self.has_own_retention();
         if !applies || self.comparison.is_some() {
@@ -251,7 +251,7 @@ impl<D: Dir, T> Partition<D, T> {
         let bytes = remote.bytes + later.map(|it| it.size_bytes).sum::<u64>();
         let limit = config.retention_bytes.map_or(u64::MAX, i64::unsigned_abs);
         Some(Retention {
-            cutoff: (config.retention_ms).map(|it| Timestamp(now.wall.0.saturating_sub(it))),
+            cutoff: (config.retention_ms).map(|it| Timestamp(now.0.saturating_sub(it))),
             excess_bytes: bytes.saturating_sub(limit),
         })
     }
@@ -260,7 +260,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// [`Self::archive_change`] deletes.
     pub fn expire_tiered(&mut self, now: Now) -> Option<Range<Offset>> {
         self.archive_leader_epoch()?;
-        let retention = self.retention(now)?;
+        let retention = self.retention(now.wall)?;
         let (log, until) = (&self.log, self.high_watermark);
         let end = |deletion: Option<Deletion>| {
             let end = deletion.map(|it| it.end);
@@ -353,8 +353,8 @@ impl<D: Dir, T> Partition<D, T> {
         (remote.tiered || settings.excluded).then(|| self.alter_archive(change))
     }
 
-    /// Returns the upload that is due.
-    pub fn plan_upload(&mut self, now: Now) -> Option<PlannedUpload> {
+    /// Returns the upload that is due. It drops the chunks that have expired by the time `expiry`.
+    pub fn plan_upload(&mut self, now: Now, expiry: Timestamp) -> Option<PlannedUpload> {
         let leader_epoch = self.archive_leader_epoch()?;
         if self.archived_end() < self.last_stable_offset() {
             self.with_leading(|it| it.waiting_since = it.waiting_since.or(Some(now.monotonic)));
@@ -365,7 +365,7 @@ impl<D: Dir, T> Partition<D, T> {
             remote: remote.clone(),
             local_start: view.local_start,
             chunk_bytes: view.settings.chunk_bytes,
-            retention: self.retention(now).unwrap_or_default(),
+            retention: self.retention(expiry).unwrap_or_default(),
             limits: self.retention_limits(),
             damaged_at: view.damaged_at,
             leader_epoch,

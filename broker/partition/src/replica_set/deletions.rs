@@ -1,16 +1,16 @@
 //! The background work that completes deletions: persisting the followers' log starts, and removing
 //! files once `file.delete.delay.ms` has passed.
 
-use kuorum_protocol::{DirectoryId, Timestamp};
+use kuorum_protocol::{DirectoryId, Now, Timestamp};
 use tracing::warn;
 
 use super::{ReplicaSet, Shell};
 use crate::LOGGER;
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Completes the deletions in one log directory. If its disk `is_short` of space, no file waits
-    /// for its delay. Blocks on the disk.
-    pub fn complete_deletions(&self, shell: &S, directory: DirectoryId, is_short: bool) {
+    /// Completes the deletions in one log directory that are due by `now`. If its disk `is_short` of
+    /// space, no file waits for its delay. Blocks on the disk.
+    pub fn complete_deletions(&self, shell: &S, directory: DirectoryId, now: Now, is_short: bool) {
         if self.hangs(directory) || self.log_dirs.failure(directory).is_some() {
             return;
         }
@@ -21,7 +21,7 @@ impl<S: Shell> ReplicaSet<S> {
                   "space is short: removing a deleted log before file.delete.delay.ms");
             Some(deletion)
         };
-        while let Some(deletion) = due_by(shell.now().wall).or_else(early) {
+        while let Some(deletion) = due_by(now.wall).or_else(early) {
             if let Err(cause) = self.log_dirs.finish_deletion(&deletion) {
                 warn!(target: LOGGER, %cause, "a deleted log could not be removed");
                 return;
@@ -30,7 +30,7 @@ impl<S: Shell> ReplicaSet<S> {
         for (_, (_, hosted)) in self.select(|_, location| location.directory == directory) {
             shell.maintain(&hosted, |replica, fx| replica.begin_persist_start(fx));
             shell.maintain(&hosted, |replica, fx| {
-                replica.begin_purge(shell.now(), is_short, fx)
+                replica.begin_purge(now, is_short, fx)
             });
         }
     }

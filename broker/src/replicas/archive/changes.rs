@@ -55,7 +55,7 @@ fn next_change(
 ) -> Option<AlterArchive> {
     let (expired, change) = hosted.try_with(|it, _| {
         let expired = expires.then(|| it.expire_tiered(now)).flatten();
-        (expired, it.archive_change(now))
+        (expired, it.archive_change(archive.clock.now()))
     })?;
     if let Some(offsets) = expired {
         info!(topic = %hosted.topic, partition = hosted.index, first = offsets.start.0,

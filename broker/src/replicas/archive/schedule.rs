@@ -108,7 +108,7 @@ impl Schedule {
 
     /// Returns the replicas with work, and clears the problems of the others. Skips the `busy` ones.
     fn scan(&self, archive: &Archive, busy: &BTreeSet<Key>) -> BTreeMap<Key, Arc<Hosted>> {
-        let (mut due, now) = (BTreeMap::new(), archive.clock.earliest_now());
+        let (mut due, now) = (BTreeMap::new(), archive.clock.now());
         let may_run = !self.needs_confirmation || archive.is_confirmed();
         let all = archive.replicas.all().into_iter();
         for hosted in all.filter(|it| !it.hangs() && !busy.contains(&it.key())) {

@@ -31,7 +31,7 @@ pub(super) async fn run(archive: Arc<Archive>) {
         concurrency: 8,
         needs_confirmation: true,
         interval: Archive::scan_interval,
-        is_due: |partition, now| partition.plan_upload(now).is_some(),
+        is_due: |partition, now| partition.plan_upload(now, now.wall).is_some(),
     };
     let limit = RateLimit::default();
     let work = |hosted| upload_next(&archive, &limit, hosted);
@@ -46,9 +46,9 @@ async fn upload_next(
     // The hold outlasts an attempt that a running compaction spoils, so that no other one starts.
     let mut hold = None;
     while archive.is_confirmed() && !hosted.hangs() {
-        let now = archive.clock.earliest_now();
+        let (now, expiry) = (archive.clock.now(), archive.clock.earliest_now());
         let plan = hosted.with(|it, _| {
-            let plan = it.plan_upload(now)?;
+            let plan = it.plan_upload(now, expiry.wall)?;
             it.set_archive_damage(None);
             if plan.rewrites() && hold.is_none() {
                 hold = Some(it.hold_from(Offset::ZERO));

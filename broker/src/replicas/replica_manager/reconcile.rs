@@ -65,8 +65,9 @@ impl ReplicaManager {
 
     /// Removes a directory's deleted files that are due, or all if it `is_short` of space. Blocks.
     pub fn complete_deletions(&self, directory: DirectoryId, is_short: bool) {
+        let now = self.hosts.dependencies.clock.earliest_now();
         self.set
-            .complete_deletions(&self.hosts, directory, is_short);
+            .complete_deletions(&self.hosts, directory, now, is_short);
     }
 
     async fn reconcile(self: &Arc<Self>, applying: &mut Applying, delta: Option<MetadataDelta>) {

@@ -257,9 +257,10 @@ impl Salvage {
     }
 
     /// Returns the saved copies of truncated records that must be deleted because of the age, size
-    /// or count limits, oldest first, each with the reason.
+    /// or count limits, each with the reason. Those that were acknowledged alone go first, so that
+    /// they never displace committed records, and otherwise the oldest.
     fn too_many(&self, image: &MetadataImage) -> Vec<(ItemId, &'static str)> {
-        let now = self.clock.now().wall;
+        let now = self.clock.earliest_now().wall;
         let entries = self.entries.read();
         let mut newest_first: Vec<&Item> = entries.values().map(Entry::item).collect();
         newest_first.retain(|item| !item.cause.contains(REPLACED_BY_MIRROR));

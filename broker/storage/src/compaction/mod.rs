@@ -92,6 +92,8 @@ pub struct Compaction<D: Dir> {
     pub(crate) sources: VecDeque<Source<D>>,
     pub(crate) cleaned: Offset,
     pub(crate) now: Timestamp,
+    /// The time from which new delete horizons count.
+    pub(crate) horizons_from: Timestamp,
     pub(crate) dirty: f64,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
@@ -153,6 +155,14 @@ impl<D: Dir> Compaction<D> {
             may_remove_tombstones: false,
             ..self
         }
+    }
+
+    /// Counts new delete horizons from `time`. A horizon is stored, so one that counted from a clock
+    /// that is behind would pass early.
+    #[must_use]
+    pub fn with_horizons_from(mut self, time: Timestamp) -> Self {
+        self.horizons_from = time;
+        self
     }
 
     /// Merges segments only up to `bytes`, for a disk that has no room for larger ones.
@@ -426,7 +436,7 @@ impl<D: Dir> Rewriting<D> {
     /// that are being compacted for the first time.
     fn horizon(&self) -> Timestamp {
         let keep = self.round.config.delete_retention_ms;
-        Timestamp(self.round.now.0.saturating_add(keep))
+        Timestamp(self.round.horizons_from.0.saturating_add(keep))
     }
 
     /// Returns whether a batch's delete horizon has passed and its tombstones may be removed.

@@ -157,6 +157,7 @@ impl<D: Dir> Log<D> {
             sources: sources.into_iter().map(Source::of).collect(),
             cleaned: self.cleaned,
             now,
+            horizons_from: now,
             dirty: plan.dirty_bytes.ratio(),
             is_due: plan.is_due,
             has_expired,

@@ -156,9 +156,11 @@ impl Operator {
             .collect();
         tracing::info!("health: {findings:?}");
         let names = |item: &String| {
-            machines
-                .iter()
-                .any(|it| item.replace(' ', "-").contains(&it.host()))
+            // CLOCK_SKEW also lists the clocks that agree.
+            !item.ends_with("(+0 s)")
+                && machines
+                    .iter()
+                    .any(|it| item.replace(' ', "-").contains(&it.host()))
         };
         ensure!(
             findings

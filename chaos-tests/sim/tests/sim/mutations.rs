@@ -7,7 +7,7 @@ use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{run, run_with_balancer, run_with_damage, run_with_mirror};
-use kuorum_sim::{Options, shares, transactions};
+use kuorum_sim::{Options, clocks, shares, transactions};
 
 /// A mutation, the number of seeds to try, and the checkers that may detect it.
 type Row = (Mutation, u64, &'static [&'static str]);
@@ -427,6 +427,12 @@ const TOLD: &[Mutation] = &[
     Mutation::UnfilledLeadsTheRest,
 ];
 
+/// Rules that the runs with jumping clocks must notice.
+const OF_CLOCKS: [Mutation; 2] = [
+    Mutation::ClockJumpExpiresAtOnce,
+    Mutation::RestartTrustsOwnClock,
+];
+
 /// Rules that the runs with damaged segments must notice.
 const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::ReadsGoUnchecked];
 
@@ -488,6 +494,16 @@ fn every_rule_of_repairs_is_missed() {
 fn the_replay_of_the_journal_is_missed() {
     let options = without(Mutation::JournalNotReplayed);
     assert!((1..=200).any(|seed| run(seed, options).violation.is_some()));
+}
+
+#[test]
+#[ignore = "a mutation: `make sim-mutations` runs it"]
+fn every_rule_of_clocks_is_missed() {
+    for rule in OF_CLOCKS {
+        let found = (1..=20).find_map(|seed| clocks::run(seed, without(rule)).violation);
+        let checker = found.map(|violation| violation.checker);
+        assert_eq!(checker, Some("nothing-expires-early"), "{rule:?}");
+    }
 }
 
 #[test]
@@ -592,6 +608,7 @@ fn every_rule_has_a_row() {
         .map(|(rule, ..)| *rule)
         .chain(OF_REPAIRS)
         .chain(OF_QUORUM)
+        .chain(OF_CLOCKS)
         .chain(OF_ARCHIVE_FORMATS)
         .chain(OF_JOURNAL.iter().copied())
         .chain(OF_STOCK_CLIENTS.iter().copied())

@@ -2,7 +2,7 @@
 
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_damage, run_with_mirror};
-use kuorum_sim::{Options, shares, transactions};
+use kuorum_sim::{Options, clocks, shares, transactions};
 
 /// Enough seeds to cover every kind of fault, and few enough for every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;
@@ -94,6 +94,17 @@ fn nothing_is_found_with_a_mirror() {
     assert!(total.acked > 100, "{total}");
     let [first, again] = [1, 1].map(|seed| run_with_mirror(seed, Options::default()).digest);
     assert_eq!(first, again);
+}
+
+#[test]
+fn nothing_is_found_with_clocks_that_jump() {
+    let mut total = clocks::Tally::default();
+    for seed in 1..=200 {
+        let outcome = clocks::run(seed, Options::default());
+        total += outcome.tally;
+        assert_eq!(outcome.violation, None, "make sim SEED={seed}");
+    }
+    assert!(total.restarts > 1_000 && total.delayed > 1_000, "{total}");
 }
 
 /// A run depends only on its seed, and not on other threads or on tracing.

@@ -531,10 +531,12 @@ codes! {
             each of the last five took over 100 ms and five times as long as the others'.",
     }
     ClockSkew = "CLOCK_SKEW", Notice, Cluster {
-        meaning: "these nodes' clocks differ from the time by which brokers expire records",
-        remedy: "check time synchronisation (NTP) on all nodes",
-        details: "They are over a minute off, and brokers [ignore them](faults.md). With a sole controller, either \
-            side may be the wrong one. No restart is needed.",
+        meaning: "clocks disagree or have jumped forward; after six hours, brokers expire records and offsets by \
+            the time that most controllers have",
+        remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks before you restart any",
+        details: "Every clock is shown by its distance from the time by which most brokers expire data; up to a \
+            minute shows as 0. Any of them may be the right one. A broker that [keeps an earlier \
+            time](faults.md#clocks) also shows that time, and for how long it keeps it.",
     }
     LogBlocked = "LOG_BLOCKED", Notice, Cluster {
         meaning: "the stderr of these nodes fails or is not read, so their log lines are delayed or lost; records \

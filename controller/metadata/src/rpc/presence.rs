@@ -1,12 +1,15 @@
 //! What every node regularly tells every controller, so that a standby is ready to take over.
 
-use kuorum_protocol::{BrokerEpoch, BrokerId};
+use kuorum_protocol::{BrokerEpoch, BrokerId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// POST, [`PresenceRequest`] → [`ControllerRole`]. Older controllers respond with 404.
 pub const PATH_PRESENCE: &str = "/rpc/v1/brokers/presence";
 /// POST, no body → the controller's wall time. Older controllers respond with 404.
 pub const PATH_TIME: &str = "/rpc/v1/time";
+/// POST to a broker, no body → its [`ExpiryTime`], or `null` while it starts. Older brokers respond
+/// with 404.
+pub const PATH_EXPIRY_TIME: &str = "/internal/v1/expiry-time";
 
 /// A broker's sign of life to a controller that does not get its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,11 +47,31 @@ pub struct NodeReport {
     pub clock_skew: ClockSkew,
 }
 
-/// The clocks that disagree with the time that a broker uses, in seconds ahead of it.
+/// How many seconds clocks are ahead of the time that a broker uses. Empty if all agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSkew {
     /// The clock of the broker's own machine.
     pub own: Option<i64>,
     /// Controllers' clocks, with their ids.
     pub controllers: Vec<(u64, i64)>,
+    /// Set while the broker expires data by an earlier time.
+    #[serde(default)]
+    pub expiry: Option<ExpirySkew>,
+}
+
+/// The earlier time by which a broker expires data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpirySkew {
+    /// Negative, as it counts like the other fields of [`ClockSkew`].
+    pub seconds: i64,
+    /// How long the broker keeps this time. `None` while no later one is confirmed.
+    pub remaining_seconds: Option<u64>,
+}
+
+/// The time by which a broker expires data, for another broker that starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiryTime {
+    pub time: Timestamp,
+    /// A later time that is confirmed, and the milliseconds until the broker takes it.
+    pub next: Option<(Timestamp, u64)>,
 }

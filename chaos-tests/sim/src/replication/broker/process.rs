@@ -21,7 +21,9 @@ impl World {
     pub(in crate::replication) fn checkpoint(&mut self, broker: BrokerId) {
         self.with_replicas(broker, |process, hands| {
             for (directory, _) in process.replicas.log_dirs().directories() {
-                process.replicas.complete_deletions(hands, directory, false);
+                process
+                    .replicas
+                    .complete_deletions(hands, directory, hands.now, false);
             }
             process.replicas.checkpoint(hands);
             // Short enough that a run has checkpoints both with and without snapshots.

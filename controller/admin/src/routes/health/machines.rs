@@ -61,27 +61,11 @@ fn findings(
             HealthCode::LogBlocked,
             nodes().filter_map(|(node, it)| it.log_blocked.then_some(node)),
         ),
-        Finding::new(HealthCode::ClockSkew, skewed_clocks(brokers)),
     ]
-}
-
-fn skewed_clocks(brokers: &BTreeMap<BrokerId, NodeReport>) -> Vec<Item> {
-    let own = brokers
-        .iter()
-        .filter_map(|(id, it)| Some((Item::broker(*id), it.clock_skew.own?)));
-    let controllers = brokers.values().flat_map(|it| &it.clock_skew.controllers);
-    let controllers = BTreeMap::from_iter(controllers.copied())
-        .into_iter()
-        .map(|(id, seconds)| (Item::controller(id), seconds));
-    own.chain(controllers)
-        .map(|(node, seconds)| node.detail(format!("({seconds:+} s)")))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use kuorum_metadata::rpc::presence::ClockSkew;
-
     use super::super::finding::unfiltered;
     use super::*;
 
@@ -113,10 +97,6 @@ mod tests {
             unreachable: vec![2, 3],
             lookup_problem: Some("slow".to_owned()),
             log_blocked: true,
-            clock_skew: ClockSkew {
-                own: Some(90),
-                controllers: vec![(1, -70)],
-            },
             ..NodeReport::default()
         };
         let controllers = [(1, NodeReport::default()), (2, controller)].into();
@@ -130,7 +110,6 @@ mod tests {
                 "CONTROLLER_LINK_DOWN broker-7 cannot reach controller-2",
                 "SLOW_NAME_LOOKUPS broker-7 (slow)",
                 "SLOW_QUORUM_DISK controller-2 (900 ms)",
-                "CLOCK_SKEW broker-7 (+90 s); controller-1 (-70 s)",
                 "LOG_BLOCKED broker-7",
             ]
         );

@@ -11,6 +11,7 @@
 pub(super) mod archive;
 mod balancer;
 mod broker_links;
+mod clocks;
 mod config_files;
 mod coordinator_topics;
 mod copies;
@@ -67,6 +68,7 @@ struct Context<'a> {
 const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     archive::check,
     broker_links::check,
+    clocks::check,
     config_files::check,
     coordinator_topics::check,
     copies::check,

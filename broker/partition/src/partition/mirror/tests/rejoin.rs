@@ -244,7 +244,10 @@ fn a_tiered_log_keeps_its_history_and_loses_only_local_records() {
             begin(&mut sites, Recopy, step);
             let needed = sites.leader.it.needs_archived_batches().unwrap();
             (sites.leader.it).set_archived_batches(&needed, archived.clone());
-            if let Some(plan) = sites.leader.step(|it, now, _| it.plan_upload(now)) {
+            if let Some(plan) = sites
+                .leader
+                .step(|it, now, _| it.plan_upload(now, now.wall))
+            {
                 assert_eq!((sites.copy(), &sites.reported), (None, &None));
                 set_archived(&mut sites, plan.upload.max_end.0);
             }
@@ -308,7 +311,9 @@ fn a_transaction_is_reopened_only_if_all_its_chunks_can_be_written_again() {
         // The second step follows if the leader stops before it has shortened the archive.
         for step in [RejoinStep::Truncate(prefix), RejoinStep::Compare] {
             begin(&mut sites, FailBack, step);
-            let plan = sites.leader.step(|it, now, _| it.plan_upload(now));
+            let plan = sites
+                .leader
+                .step(|it, now, _| it.plan_upload(now, now.wall));
             assert_eq!(plan.map(|it| it.upload.max_end), rewound_to);
             assert_eq!(sites.leader.it.log.end_offset(), Offset(log_end));
         }

@@ -1,0 +1,212 @@
+//! Decides which wall clock a broker believes, and by which time it deletes data.
+//!
+//! Invariant: the time by which data expires jumps forward only to a time that the controllers have
+//! confirmed for [`JUMP_DELAY`]. Until then it continues from the earlier time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_metadata::rpc::presence::ExpiryTime;
+use kuorum_protocol::time::WallOrigin;
+use kuorum_protocol::{Monotonic, Now};
+
+/// How long an operator has to correct clocks that are ahead before they expire data.
+pub const JUMP_DELAY: Duration = Duration::from_secs(6 * 3600);
+
+/// Returns the time that a majority of the `voters` confirm, preferring this machine's. A sole
+/// controller overrules nobody, because its wrong clock would spread to every broker.
+#[must_use]
+pub fn confirmed(
+    own: WallOrigin,
+    controllers: &BTreeMap<u64, WallOrigin>,
+    voters: usize,
+) -> Option<WallOrigin> {
+    let others = controllers.values().copied().filter(|_| voters > 1);
+    std::iter::once(own).chain(others).find(|candidate| {
+        let near = controllers.values().filter(|it| it.is_near(*candidate));
+        near.count() > voters / 2
+    })
+}
+
+/// The clock by which a broker applies retention, compacts, and expires groups' offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExpiryClock {
+    origin: WallOrigin,
+    /// A later time that is confirmed, and when it may be taken.
+    next: Option<(WallOrigin, Monotonic)>,
+}
+
+impl ExpiryClock {
+    /// Creates a clock that follows `origin`.
+    #[must_use]
+    pub fn new(origin: WallOrigin) -> Self {
+        Self { origin, next: None }
+    }
+
+    /// Returns the clock of a broker that has just started. It cannot know whether clocks jumped
+    /// before, so it takes the earliest of its machine's, the controllers' and the other brokers'.
+    ///
+    /// It also takes over that broker's deadline. Otherwise brokers that restart in turn would pass
+    /// the earlier time on forever.
+    #[must_use]
+    #[cfg_attr(feature = "mutations", without(RestartTrustsOwnClock => Self::new(own)))]
+    pub fn at_start(
+        own: WallOrigin,
+        controllers: &BTreeMap<u64, WallOrigin>,
+        brokers: &[Self],
+    ) -> Self {
+        let machines = controllers.values().copied().chain([own]).map(Self::new);
+        let earliest = machines.chain(brokers.iter().copied());
+        earliest
+            .min_by_key(|clock| clock.origin)
+            .unwrap_or(Self::new(own))
+    }
+
+    /// Handles a time that the controllers have just [`confirmed`].
+    #[cfg_attr(feature = "mutations", without(
+        ClockJumpExpiresAtOnce => *self = Self::new(confirmed)
+    ))]
+    pub fn on_confirmed(&mut self, confirmed: WallOrigin, now: Monotonic) {
+        // A further jump does not restart the wait, or a machine that is suspended every few hours
+        // would never catch up.
+        if let Some((next, _)) = self.next.take_if(|(_, due)| *due <= now) {
+            self.origin = next;
+        }
+        if confirmed < self.origin || confirmed.is_near(self.origin) {
+            *self = Self::new(confirmed);
+        } else {
+            let (next, _) = self.next.get_or_insert((confirmed, now + JUMP_DELAY));
+            *next = confirmed.min(*next);
+        }
+    }
+
+    /// Returns the origin of the time by which data expires.
+    #[must_use]
+    pub fn origin(&self) -> WallOrigin {
+        self.origin
+    }
+
+    /// Returns how long it takes until a later time is taken, if one is confirmed.
+    #[must_use]
+    pub fn remaining(&self, now: Monotonic) -> Option<Duration> {
+        self.next.map(|(_, due)| due.since(now))
+    }
+
+    /// Describes this clock for another broker, whose monotonic clock differs.
+    #[must_use]
+    pub fn to_report(&self, now: Monotonic) -> ExpiryTime {
+        let millis_until = |due: Monotonic| due.since(now).as_millis() as u64;
+        ExpiryTime {
+            time: self.origin.at(now),
+            next: (self.next).map(|(next, due)| (next.at(now), millis_until(due))),
+        }
+    }
+
+    /// Reverses [`Self::to_report`] for a report that was requested at `monotonic`.
+    #[must_use]
+    pub fn from_report(report: ExpiryTime, monotonic: Monotonic) -> Self {
+        let origin = |wall| WallOrigin::of(Now { monotonic, wall });
+        let due = |millis| monotonic + Duration::from_millis(millis);
+        Self {
+            origin: origin(report.time),
+            next: (report.next).map(|(next, millis)| (origin(next), due(millis))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::Timestamp;
+
+    use super::*;
+
+    /// Returns a clock that is this many seconds ahead.
+    fn at(seconds: i64) -> WallOrigin {
+        WallOrigin::of(Now {
+            monotonic: Monotonic::default(),
+            wall: Timestamp(seconds * 1000),
+        })
+    }
+
+    fn hours(hours: u64) -> Monotonic {
+        Monotonic(Duration::from_secs(hours * 3600))
+    }
+
+    #[test]
+    fn one_wrong_clock_is_never_confirmed() {
+        for (case, own, controllers, voters, expected) in [
+            ("small differences", 5, vec![0, 9, 20], 3, Some(5)),
+            ("a combined node", 900, vec![900, 0, 1], 3, Some(0)),
+            ("behind", 0, vec![900, 901], 3, Some(900)),
+            ("one controller", 0, vec![900, 1, 2], 3, Some(0)),
+            ("no majority", 900, vec![900, 0], 3, None),
+            ("a sole controller differs", 0, vec![900], 1, None),
+            ("a sole controller agrees", 900, vec![901], 1, Some(900)),
+            ("no known voters", 0, vec![], 0, None),
+        ] {
+            let clocks = (1..).zip(controllers.into_iter().map(at)).collect();
+            let found = confirmed(at(own), &clocks, voters);
+            assert_eq!(found, expected.map(at), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_later_time_is_taken_after_six_hours() {
+        // Each step has the hour, the confirmed time, and the expected time for expiry.
+        let rows: [(_, &[(u64, i64, i64)]); 7] = [
+            ("drift", &[(1, 50, 50), (2, 100, 100), (3, 70, 70)]),
+            ("a jump", &[(1, 900, 0), (6, 900, 0), (7, 905, 905)]),
+            ("back", &[(1, -900, -900), (2, 0, -900), (8, 0, 0)]),
+            (
+                "a correction ends the wait",
+                &[(1, 900, 0), (2, 0, 0), (8, 900, 0), (14, 900, 900)],
+            ),
+            (
+                "a further jump waits too",
+                &[(1, 900, 0), (6, 9000, 0), (7, 9000, 900), (13, 9000, 9000)],
+            ),
+            (
+                "a partial correction",
+                &[(1, 9000, 0), (2, 900, 0), (7, 9000, 900)],
+            ),
+            ("corrected at the deadline", &[(1, 900, 0), (9, 0, 0)]),
+        ];
+        for (case, steps) in rows {
+            let mut clock = ExpiryClock::new(at(0));
+            for &(hour, confirmed, expected) in steps {
+                clock.on_confirmed(at(confirmed), hours(hour));
+                assert_eq!(clock.origin(), at(expected), "{case}, hour {hour}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_starting_broker_takes_the_earliest_clock() {
+        for (case, own, controllers, brokers, expected) in [
+            ("most controllers", 0, vec![900, 900, 0], vec![], 0),
+            ("its own node too", 900, vec![900, 900, 0], vec![], 0),
+            ("the sole controller's node", 900, vec![900], vec![0], 0),
+            ("all nodes", 900, vec![900], vec![900], 900),
+        ] {
+            let controllers = (1..).zip(controllers.into_iter().map(at)).collect();
+            let brokers = Vec::from_iter(brokers.into_iter().map(at).map(ExpiryClock::new));
+            let mut clock = ExpiryClock::at_start(at(own), &controllers, &brokers);
+            clock.on_confirmed(at(900), hours(0));
+            assert_eq!(clock.origin(), at(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_restart_does_not_prolong_the_wait() {
+        let mut other = ExpiryClock::new(at(0));
+        other.on_confirmed(at(900), hours(0));
+        // The new process starts five hours later, and its monotonic clock at zero.
+        let (kept, ahead) = (at(5 * 3600), at(5 * 3600 + 900));
+        let other = ExpiryClock::from_report(other.to_report(hours(5)), hours(0));
+        let mut clock = ExpiryClock::at_start(ahead, &[(1, ahead)].into(), &[other]);
+        for (hour, expected) in [(0, kept), (1, ahead)] {
+            clock.on_confirmed(ahead, hours(hour));
+            assert_eq!(clock.origin(), expected);
+        }
+    }
+}
