@@ -483,8 +483,8 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// If the log has not been compared with a leader's log since the last unclean election, it may
     /// hold records that no other replica has. The whole log is then first copied aside for
-    /// recovery ("salvaged"). Returns `false` if that copy did not complete, or if the replica has
-    /// failed.
+    /// recovery ("salvaged"). Otherwise the uncommitted records that it acknowledged alone are.
+    /// Returns `false` if that copy did not complete, or if the replica has failed.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
@@ -498,10 +498,8 @@ impl<D: Dir, T> Partition<D, T> {
         if matches!(self.role, Role::Failed(_)) {
             return false;
         }
-        if self.reconciled_epoch >= last_unclean_epoch {
-            return true;
-        }
-        self.known.last_unclean_epoch = last_unclean_epoch;
+        self.known.last_unclean_epoch =
+            last_unclean_epoch.filter(|epoch| self.reconciled_epoch < Some(*epoch));
         let view = self.log_view();
         match self.set_aside(
             view.log_start,

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::common::{HttpServices, WeakServices, shutting_down};
 use super::{archive_check, mirrors, repair};
 use crate::api::services::BrokerServices;
+use crate::replicas::salvage::Loss;
 
 /// Shorter than the controllers' timeout for the whole report.
 const PART_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +54,8 @@ async fn health(services: WeakServices) -> Response {
         listeners: listener_reports(&services),
         security,
         strays: strays.unwrap_or_default(),
-        truncations: services.salvage.committed_truncations(),
+        truncations: services.salvage.truncations(Loss::Committed),
+        acknowledged_alone: services.salvage.truncations(Loss::AcknowledgedAlone),
         damage: repair::reports(&services),
         rebuilt_files: services.replicas.log_dirs().rebuilt_files(),
         copying: copy_report(&services),
@@ -165,7 +167,7 @@ async fn list_strays(services: &Arc<HttpServices>) -> Option<Vec<StrayLog>> {
 
 async fn committed_truncations(services: WeakServices) -> Response {
     match services.upgrade() {
-        Some(services) => Json(services.salvage.committed_truncations()).into_response(),
+        Some(services) => Json(services.salvage.truncations(Loss::Committed)).into_response(),
         None => shutting_down(),
     }
 }

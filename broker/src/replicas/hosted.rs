@@ -607,6 +607,9 @@ fn cause_of(cut: &Truncation) -> &'static str {
             "the records were or may have been committed, and there was no unclean election: this \
              broker's disk or the leader's has lost or changed data"
         }
+        (false, false) if cut.acknowledged_alone => {
+            "the records were never committed, but this broker acknowledged some with acks=1"
+        }
         (false, false) => "the records were never committed, and the leader does not have them",
     }
 }

@@ -1,11 +1,12 @@
-//! Salvage: keeps the records that a replica truncates after an unclean election, until an operator
-//! decides what to do with them.
+//! Salvage: keeps the records that a replica truncates after an unclean election, or that it had
+//! acknowledged alone, until an operator decides what to do with them.
 //!
 //! Segments are hard-linked where possible, because truncation must not wait for gigabytes to be
 //! copied. The rest is copied within size and time bounds.
 //!
-//! Invariant: an item is created atomically, before the truncation. It holds contiguous, whole,
-//! unmodified batches, and its metadata is in a separate file.
+//! Invariant: an item is created atomically, before the truncation. It holds whole, unmodified
+//! batches, and its metadata is in a separate file. The batches are contiguous, except in an item
+//! that is [`ACKNOWLEDGED_ALONE`].
 //!
 //! ```text
 //! <log directory>/salvage/<id>/item                      metadata: magic, version, JSON, CRC
@@ -20,7 +21,8 @@ mod tests;
 use std::io;
 
 use kuorum_protocol::crc::crc32c;
-use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
+use kuorum_protocol::record::BatchView;
+use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -28,7 +30,7 @@ use crate::checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::checkpoint::{TEMPORARY, write_atomically};
 use crate::disk::dir::{Dir, DirFile};
 use crate::disk::space::check_room_to_copy;
-use crate::segment::scan::{Scan, Step};
+use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::{LOG, Segment, SegmentError, file_name};
 
 pub use contents::{Contents, Mark, Skipped, Summary, Visit};
@@ -36,6 +38,9 @@ pub use contents::{Contents, Mark, Skipped, Summary, Visit};
 /// The subdirectory of a log directory that holds salvaged items. An item is a copy of records that
 /// was saved before a truncation removed them.
 pub const SALVAGE: &str = "salvage";
+/// Marks, in its cause, an item with records that a deposed leader had acknowledged with `acks=1`.
+/// It omits the batches of idempotent producers, which retry them, so a replay would repeat them.
+pub const ACKNOWLEDGED_ALONE: &str = "acknowledged with acks=1";
 /// The name of an item's metadata file.
 const ITEM: &str = "item";
 const MAGIC: &str = "kuorum salvage";
@@ -107,7 +112,8 @@ pub struct Item {
     pub topic: String,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// The leader epoch of the unclean election that made these records diverge.
+    /// The leader epoch of the unclean election that made these records diverge. Without one, the
+    /// leader epoch in which they were truncated.
     pub unclean_epoch: LeaderEpoch,
     /// The offset of the first saved record. The first saved batch may contain earlier records,
     /// which are ignored.
@@ -150,13 +156,19 @@ impl Item {
         }
     }
 
+    /// Whether this item is [`ACKNOWLEDGED_ALONE`].
+    pub fn is_acknowledged_alone(&self) -> bool {
+        self.cause.contains(ACKNOWLEDGED_ALONE)
+    }
+
     /// Compares this saved copy with the log's records in `first..end`, and returns the offset up
     /// to which the copy already holds the same records. Returns `first` if it holds none of them.
     /// `epochs` are the log's leader epochs. Two records are the same if they have the same offset
     /// and leader epoch.
     fn holds_until(&self, first: Offset, end: Offset, epochs: &LeaderEpochs) -> Offset {
         let until = self.end_offset.min(end);
-        if !self.complete || self.first_offset > first || until <= first {
+        let has_all = self.complete && !self.is_acknowledged_alone();
+        if !has_all || self.first_offset > first || until <= first {
             return first;
         }
         let held = self.epochs.within(first, until);
@@ -274,6 +286,13 @@ pub(crate) struct Source<'a, D: Dir> {
     pub(crate) end: Offset,
     /// Whether records may be copied. If false, only whole segments are saved, as hard links.
     pub(crate) may_copy: bool,
+    /// Whether to omit the batches of idempotent producers. No segment is linked then.
+    pub(crate) omits_idempotent: bool,
+}
+
+/// Whether a producer with an id wrote the batch. That includes transactions and their markers.
+pub(crate) fn is_idempotent(batch: &BatchView<'_>) -> bool {
+    batch.producer_id() != ProducerId::NONE
 }
 
 /// Saves the records of `source` as a salvaged item in the directory `into`, skipping any prefix
@@ -429,30 +448,34 @@ fn fill<D: Dir>(
 ) -> io::Result<Option<Offset>> {
     let first = item.first_offset;
     let is_lost = |segment: &&Segment<D>| segment.next > first && segment.size > 0;
-    let mut segments = source.segments.iter().filter(is_lost);
+    let segments = source.segments.iter().filter(is_lost);
+    let mut segments = segments.take_while(|segment| segment.base < source.end);
     while let Some(segment) = segments.next() {
         let remaining_bytes = bounds.item_bytes.saturating_sub(item.bytes);
         let is_whole = segment.base >= first && segment.size <= remaining_bytes;
-        let linked = match is_whole {
+        let linked = match is_whole && !source.omits_idempotent {
             true => link(source.dir, segment, dir)?,
             false => None,
         };
         let kept = match linked {
             Some(part) => Some((part, segment.next)),
             None if !source.may_copy || (item.bytes > 0 && !(bounds.in_time)()) => None,
-            None => copy(segment, first, dir, remaining_bytes, bounds.in_time)?,
+            None => copy(source, segment, first, dir, remaining_bytes, bounds.in_time)?,
         };
         if let Some((part, end)) = kept {
             item.bytes += part.bytes;
             item.end_offset = end;
-            item.parts.push(part);
+            match part.bytes {
+                0 => dir.remove(&part.name)?,
+                _ => item.parts.push(part),
+            }
         }
-        if item.end_offset < segment.next {
+        if item.end_offset < segment.next.min(source.end) {
             item.complete = false;
             let remaining_bytes = bounds.item_bytes - item.bytes;
             let behind = segments
                 .next()
-                .filter(|behind| behind.size <= remaining_bytes);
+                .filter(|behind| behind.size <= remaining_bytes && !source.omits_idempotent);
             return Ok(behind.map(|behind| behind.base));
         }
     }
@@ -476,22 +499,18 @@ fn link<D: Dir>(from: &D, segment: &Segment<D>, dir: &D) -> io::Result<Option<Pa
 }
 
 /// Copies whole batches, starting with the one that contains `first`. Returns the new file and its
-/// end offset, or `None` if no batch fits.
+/// end offset, or `None` if no batch fits. The file is empty if all batches were omitted.
 fn copy<D: Dir>(
+    source: &Source<'_, D>,
     segment: &Segment<D>,
     first: Offset,
     dir: &D,
     remaining_bytes: u64,
     in_time: &dyn Fn() -> bool,
 ) -> io::Result<Option<(Part, Offset)>> {
-    let found = segment.find(first).map_err(|error| match error {
-        SegmentError::Io(error) => error,
-        SegmentError::Corrupt(offset) => {
-            let damaged = format!("the log is damaged at offset {offset}");
-            io::Error::new(io::ErrorKind::InvalidData, damaged)
-        }
-    })?;
-    let Some(begin) = found.filter(|begin| begin.size <= remaining_bytes) else {
+    let is_omitted = |batch: &BatchView<'_>| source.omits_idempotent && is_idempotent(batch);
+    let fits = |begin: &BatchHeader| begin.size <= remaining_bytes || is_omitted(&begin.view());
+    let Some(begin) = find_batch(segment, first)?.filter(fits) else {
         return Ok(None);
     };
     let name = file_name(begin.view().base_offset(), LOG);
@@ -503,7 +522,13 @@ fn copy<D: Dir>(
         file.write_at(chunk, end - chunk.len() as u64)?;
         file.sync_data()
     };
-    while let Step::Batch(batch) = scan.next_batch()? {
+    while until < source.end
+        && let Step::Batch(batch) = scan.next_batch()?
+    {
+        if is_omitted(&batch) {
+            until = batch.next_offset();
+            continue;
+        }
         if bytes + batch.size() as u64 > remaining_bytes {
             break;
         }
@@ -519,7 +544,21 @@ fn copy<D: Dir>(
         until = batch.next_offset();
     }
     save(&chunk, bytes)?;
-    Ok((bytes > 0).then_some((Part { name, bytes }, until)))
+    Ok((until > first).then_some((Part { name, bytes }, until)))
+}
+
+/// Returns the batch that contains `offset`, or else the segment's next one.
+pub(crate) fn find_batch<D: Dir>(
+    segment: &Segment<D>,
+    offset: Offset,
+) -> io::Result<Option<BatchHeader>> {
+    segment.find(offset).map_err(|error| match error {
+        SegmentError::Io(error) => error,
+        SegmentError::Corrupt(offset) => {
+            let damaged = format!("the log is damaged at offset {offset}");
+            io::Error::new(io::ErrorKind::InvalidData, damaged)
+        }
+    })
 }
 
 /// Lists the saved ranges of truncated records in the salvage directory `dir`, ordered by id.

@@ -182,6 +182,8 @@ pub enum Mutation {
     BalancerMovesLeaderless,
     /// What an unclean election makes a replica cut off is gone.
     CutWithoutSalvage,
+    /// A deposed leader truncates the records that it acknowledged alone without salvaging them.
+    AcknowledgedAloneNotSalvaged,
     /// A replica that leaves with a move is deleted, whatever it alone may have.
     DeletedWithoutSalvage,
     /// A broker deletes every log that the metadata does not mention.
@@ -485,6 +487,7 @@ impl Mutation {
         Self::BalancerTakesOperatorMoves,
         Self::BalancerMovesLeaderless,
         Self::CutWithoutSalvage,
+        Self::AcknowledgedAloneNotSalvaged,
         Self::DeletedWithoutSalvage,
         Self::UnknownLogsDeleted,
         Self::RecoveryElectsFirstReplica,

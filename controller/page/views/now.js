@@ -84,7 +84,7 @@ const lagCard = source =>
   )
 
 /**
- * A cluster is healthy again after an unclean election, although records are missing from it.
+ * A cluster is healthy again after an election, although records are missing from it.
  * @param {Api.SalvageItem[]} items
  */
 function salvageNotice(items) {
@@ -94,7 +94,7 @@ function salvageNotice(items) {
     total > 0 &&
     notice(
       'warn',
-      h('strong', `${counted(total, 'record')} cut off by an unclean election, and not replayed. `),
+      h('strong', `${counted(total, 'record')} cut off by an election, and not replayed. `),
       h('a', { href: '#/salvage' }, 'See what was saved'),
     )
   )

@@ -75,6 +75,8 @@ pub struct Truncation {
     /// Whether committed records were truncated although there was no unclean leader election. That
     /// can happen only if a disk has lost or changed data.
     pub unexplained: bool,
+    /// Whether salvage was attempted only because this replica had acknowledged records alone.
+    pub acknowledged_alone: bool,
 }
 
 impl<T> Default for Effects<T> {

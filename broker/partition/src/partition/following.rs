@@ -5,7 +5,7 @@
 //! ignored.
 
 use bytes::Bytes;
-use kuorum_protocol::{LeaderEpoch, Now, Offset};
+use kuorum_protocol::{BrokerId, LeaderEpoch, Now, Offset};
 use kuorum_replication::follower::{FetchFailure, LogView, TruncationAction};
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::{AppendError, Dir, LogError};
@@ -334,6 +334,8 @@ impl<D: Dir, T> Partition<D, T> {
             TruncationAction::Restart(start) => start,
             _ => self.high_watermark.min(to),
         };
+        let acknowledged_alone = !fx.set_aside.is_empty() && !unclean && !unexplained;
+        self.acknowledged_alone = self.acknowledged_alone.min(to);
         if to != from {
             fx.truncated = Some(Truncation {
                 from,
@@ -342,6 +344,7 @@ impl<D: Dir, T> Partition<D, T> {
                 leader_epoch: self.known.leader_epoch,
                 unclean,
                 unexplained,
+                acknowledged_alone,
             });
         }
         self.request_flush(now, fx);
@@ -352,8 +355,9 @@ impl<D: Dir, T> Partition<D, T> {
     /// removed, if they predate the partition's last unclean election. Such records may be
     /// committed, and this may be their only copy.
     ///
-    /// An ordinary truncation removes only uncommitted records. One that removes committed records
-    /// indicates a damaged disk, here or on the leader, so those records are salvaged too.
+    /// An ordinary truncation removes only uncommitted records, of which those that this replica
+    /// acknowledged alone are salvaged. One that removes committed records indicates a damaged disk,
+    /// here or on the leader, so all its records are.
     #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,
@@ -363,22 +367,55 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<(), LogError> {
-        let unclean_epoch = match self.known.last_unclean_epoch {
-            _ if why == SalvageReason::Unexplained => self.known.leader_epoch,
-            Some(epoch) if latest_epoch < Some(epoch) => epoch,
-            _ => return Ok(()),
+        let loss = |unclean_epoch| Loss {
+            first,
+            unclean_epoch,
+            why,
+        };
+        let loss = match self.known.last_unclean_epoch {
+            _ if why == SalvageReason::Unexplained => Some(loss(self.known.leader_epoch)),
+            Some(epoch) if latest_epoch < Some(epoch) => Some(loss(epoch)),
+            _ => self.loss_of_acknowledged(first),
+        };
+        let Some(loss) = loss else {
+            return Ok(());
         };
         let policy = self.salvage_policy;
         let Some(salvager) = self.salvager.as_ref().filter(|_| policy.enable) else {
             return Ok(());
         };
-        let loss = Loss {
-            first,
-            unclean_epoch,
-            why,
-        };
         fx.set_aside = salvager.set_aside(&mut self.log, &self.identity, policy, loss, now)?;
         Ok(())
+    }
+
+    /// Returns the uncommitted records from `first` on that this replica may have acknowledged
+    /// alone. Batches do not record their acks, so others between them are included.
+    #[cfg_attr(feature = "mutations", without(AcknowledgedAloneNotSalvaged => None))]
+    fn loss_of_acknowledged(&self, first: Offset) -> Option<Loss> {
+        let (first, end) = (first.max(self.high_watermark), self.acknowledged_alone);
+        (first < end).then_some(Loss {
+            first,
+            unclean_epoch: self.known.leader_epoch,
+            why: SalvageReason::AcknowledgedAlone { end },
+        })
+    }
+
+    /// Tells a replica that a reassignment removes who leads after it. If that broker has fetched all
+    /// that this one acknowledged alone, [`Self::leave_permanently`] need not salvage it.
+    pub fn set_successor(&mut self, successor: Option<BrokerId>) {
+        let has_all = match &self.role {
+            Role::Leader(leader) => leader.followers().any(|(id, progress)| {
+                Some(id) == successor && progress.log_end() >= Some(self.acknowledged_alone)
+            }),
+            Role::Follower(follower) => {
+                Some(follower.leader()) == successor
+                    && Some(follower.leader_epoch()) == self.reconciled_epoch
+            }
+            _ => false,
+        };
+        if has_all {
+            self.acknowledged_alone = Offset::ZERO;
+        }
     }
 
     pub(super) fn local_epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {

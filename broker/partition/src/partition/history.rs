@@ -113,6 +113,7 @@ impl<D: Dir, T> Partition<D, T> {
             return true;
         }
         self.high_watermark = Offset::ZERO;
+        self.acknowledged_alone = Offset::ZERO;
         self.leaders_high_watermark = None;
         fx.replicas_changed = true;
         fx.fetcher_ready = true;

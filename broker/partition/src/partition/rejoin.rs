@@ -186,6 +186,7 @@ impl<D: Dir, T> Partition<D, T> {
             leader_epoch: self.known.leader_epoch,
             unclean: true,
             unexplained: false,
+            acknowledged_alone: false,
         });
         Ok(CommonPrefix {
             start: self.log.start_offset(),

@@ -1,5 +1,5 @@
 //! Salvage: copies records to a separate directory before a replica truncates them after an unclean
-//! leader election, so that an operator can recover them.
+//! leader election, or after it had acknowledged them alone, so that an operator can recover them.
 //!
 //! Invariant: the copy is limited in size and in duration. If it fails, the failure is reported and
 //! the truncation still happens.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset};
-use kuorum_storage::salvage::{Bounds, Cause, SalvageOutcome};
+use kuorum_storage::salvage::{ACKNOWLEDGED_ALONE, Bounds, Cause, SalvageOutcome};
 use kuorum_storage::{Dir, Log, LogError};
 
 use super::Identity;
@@ -54,6 +54,9 @@ pub(super) enum SalvageReason {
     Leaves,
     /// A mirror copies the partition again from where it differs from the source.
     Rejoin,
+    /// As leader, this replica acknowledged records below `end` with `acks=1`, and another leads
+    /// without them.
+    AcknowledgedAlone { end: Offset },
 }
 
 /// The records that a replica is about to lose.
@@ -124,6 +127,10 @@ impl<D: Dir> Salvager<D> {
                 "the leader of epoch {unclean_epoch} {LACKS_COMMITTED}, or has others in their place: \
                  its disk or this broker's is damaged or a snapshot. First check whether the records are in the topic"
             ),
+            SalvageReason::AcknowledgedAlone { .. } => format!(
+                "{ACKNOWLEDGED_ALONE}, and not replicated before leader epoch {unclean_epoch}; \
+                 producers may have sent some of these records again"
+            ),
             SalvageReason::Outrun => format!(
                 "{election}; the new leader has deleted all up to the end of this log, so some of it may have \
                  been deleted by request"
@@ -148,6 +155,11 @@ impl<D: Dir> Salvager<D> {
             },
             in_time: &in_time,
         };
-        log.salvage(loss.first, &cause, &self.dir, bounds)
+        match loss.why {
+            SalvageReason::AcknowledgedAlone { end } => {
+                log.salvage_non_idempotent(loss.first..end, &cause, &self.dir, bounds)
+            }
+            _ => log.salvage(loss.first, &cause, &self.dir, bounds),
+        }
     }
 }

@@ -1120,6 +1120,17 @@ fn a_stale_assignment_is_ignored() {
 /// A replica with salvage enabled and nine records of epoch 5, of which the leader has the first
 /// five.
 fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
+    let mut replica = leader_with_salvage(salvages);
+    let assignment = Assignment {
+        last_unclean_epoch: last_unclean_epoch.map(LeaderEpoch),
+        ..assignment(Some(2), 7, 3, &[1, 2, 3])
+    };
+    replica.step(|it, now, fx| it.apply(&assignment, now, fx));
+    replica
+}
+
+/// The leader of epoch 5, with batches of five and four records that its follower lacks.
+fn leader_with_salvage(salvages: bool) -> Replica {
     let mut replica = Replica::new(1, terms(1));
     let salvager = Salvager {
         dir: replica.disk.subdirectory("salvage"),
@@ -1138,12 +1149,60 @@ fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
     replica.append(5).unwrap();
     replica.append(4).unwrap();
     replica.flush();
-    let assignment = Assignment {
-        last_unclean_epoch: last_unclean_epoch.map(LeaderEpoch),
-        ..assignment(Some(2), 7, 3, &[1, 2, 3])
-    };
-    replica.step(|it, now, fx| it.apply(&assignment, now, fx));
     replica
+}
+
+/// Returns the offsets of the last step's items, and whether they were only acknowledged alone.
+fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
+    let item = |outcome: &SalvageOutcome| match outcome {
+        SalvageOutcome::Kept(item) if item.complete => {
+            let alone = item.is_acknowledged_alone();
+            (item.first_offset.0, item.end_offset.0, alone)
+        }
+        other => panic!("{other:?}"),
+    };
+    replica.last.set_aside.iter().map(item).collect()
+}
+
+#[test]
+fn a_deposed_leader_salvages_what_it_acknowledged_alone() {
+    // Each row has the end of what was acknowledged alone, the unclean epoch and the leader's end.
+    for (name, alone, unclean, end, expected) in [
+        ("only acks=all", 0, None, 0, None),
+        ("the new leader has them", 5, None, 5, None),
+        ("it lacks some", 9, None, 5, Some((5, 9, true))),
+        ("later ones used acks=all", 5, None, 0, Some((0, 5, true))),
+        ("an unclean election", 5, Some(7), 0, Some((0, 9, false))),
+    ] {
+        let mut replica = deposed(unclean, true);
+        replica.it.note_acknowledged_alone(Offset(alone));
+        let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {
+            panic!("{name}: a new follower compares histories");
+        };
+        let answer = Some((epoch, Offset(end)));
+        replica.step(|it, now, fx| it.on_epoch_end(&ticket, answer, now, fx));
+        assert_eq!(salvaged(&replica), Vec::from_iter(expected), "{name}");
+        let cut = replica.last.truncated.unwrap();
+        let is_alone = expected.is_some_and(|(.., alone)| alone);
+        assert_eq!(
+            (cut.to.0, cut.acknowledged_alone),
+            (end, is_alone),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_leader_that_is_moved_away_salvages_what_its_successor_may_lack() {
+    for (fetched, expected) in [(9, None), (5, Some((0, 9, true)))] {
+        let mut replica = leader_with_salvage(true);
+        replica.it.note_acknowledged_alone(Offset(9));
+        // Broker 2 is in sync too, and keeps the high watermark at 0.
+        replica.fetch_as(3, fetched).unwrap();
+        replica.it.set_successor(Some(BrokerId(3)));
+        assert!(replica.step(|it, now, fx| it.leave_permanently(None, now, fx)));
+        assert_eq!(salvaged(&replica), Vec::from_iter(expected));
+    }
 }
 
 #[test]

@@ -164,10 +164,12 @@ impl<S: Shell> ReplicaSet<S> {
             let was_absent = missed_recovery(image, key.0, key.1, seen);
             let moved = image.partition(key.0, key.1).filter(|_| !was_absent);
             let is_spare = shell.with(&hosted, |replica, fx| {
+                let known = replica.leader_hint().leader_epoch;
                 let nobody = Assignment {
-                    leader_epoch: replica.leader_hint().leader_epoch,
+                    leader_epoch: moved.map_or(known, |moved| moved.leader_epoch),
                     ..Assignment::default()
                 };
+                replica.set_successor(moved.and_then(|moved| moved.leader));
                 replica.go_offline(&nobody, fx);
                 moved.is_none_or(|moved| {
                     // The call below may first copy the replica's records aside for recovery

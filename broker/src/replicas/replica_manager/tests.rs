@@ -434,6 +434,7 @@ async fn a_truncation_is_reported() {
             leader_epoch: LeaderEpoch(2),
             unclean: false,
             unexplained: false,
+            acknowledged_alone: false,
         });
     });
     let waiting = reports.oldest();
@@ -461,6 +462,7 @@ fn the_event_of_a_truncation() {
         leader_epoch: LeaderEpoch(5),
         unclean: true,
         unexplained: false,
+        acknowledged_alone: false,
     };
     let (from, leader_epoch) = (Offset(200), LeaderEpoch(5));
     assert_eq!(

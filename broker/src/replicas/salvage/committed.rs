@@ -1,4 +1,4 @@
-//! Remembers the truncations of committed records that no unclean election explains, for health.
+//! Remembers the truncations of acknowledged records that no unclean election explains, for health.
 //!
 //! A truncation is reported for as long as its salvaged item exists. If its records could not all be
 //! salvaged, it is reported until the broker restarts.
@@ -6,9 +6,32 @@
 use kuorum_metadata::rpc::internal::CommittedTruncation;
 use kuorum_partition::{LACKS_COMMITTED, REPLACED_BY_MIRROR, Truncation};
 use kuorum_protocol::{PartitionIndex, TopicId};
-use kuorum_storage::salvage::SalvageOutcome;
+use kuorum_storage::salvage::{Item, SalvageOutcome};
 
 use super::{Entry, Salvage};
+
+/// Limits the report of records acknowledged alone, which one pause can cut from every partition.
+const MAX_REPORTED: usize = 1000;
+
+/// What a truncation removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    /// Records that were or may have been committed.
+    Committed,
+    /// Uncommitted records that this broker had acknowledged with `acks=1`.
+    AcknowledgedAlone,
+}
+
+impl Loss {
+    fn is_in(self, item: &Item) -> bool {
+        match self {
+            Self::Committed => {
+                item.cause.contains(LACKS_COMMITTED) || item.cause.contains(REPLACED_BY_MIRROR)
+            }
+            Self::AcknowledgedAlone => item.is_acknowledged_alone(),
+        }
+    }
+}
 
 impl Salvage {
     /// Notes a replica's truncation, and what it has salvaged of those records.
@@ -18,31 +41,36 @@ impl Salvage {
         cut: &Truncation,
         salvaged: &[SalvageOutcome],
     ) {
-        let is_saved = matches!(salvaged, [SalvageOutcome::Kept(item)] if item.complete);
-        if cut.unexplained && !is_saved {
-            let truncation = CommittedTruncation {
-                topic_id,
-                partition,
-                first_offset: cut.to,
-                end_offset: cut.from,
-                leader_epoch: cut.leader_epoch,
-                salvaged: false,
-                by_mirror: false,
-            };
-            self.unsaved
-                .lock()
-                .insert((topic_id, partition), truncation);
-        }
+        let loss = match salvaged {
+            [SalvageOutcome::Kept(item)] if item.complete => return,
+            _ if cut.unexplained => Loss::Committed,
+            [SalvageOutcome::AlreadyKept(_)] => return,
+            _ if cut.acknowledged_alone => Loss::AcknowledgedAlone,
+            _ => return,
+        };
+        let truncation = CommittedTruncation {
+            topic_id,
+            partition,
+            first_offset: cut.to,
+            end_offset: cut.from,
+            leader_epoch: cut.leader_epoch,
+            salvaged: false,
+            by_mirror: false,
+        };
+        let key = (loss, topic_id, partition);
+        self.unsaved.lock().insert(key, truncation);
     }
 
-    pub fn committed_truncations(&self) -> Vec<CommittedTruncation> {
-        let mut found: Vec<_> = self.unsaved.lock().values().copied().collect();
+    /// Returns the truncations of one kind, first those that were not salvaged.
+    pub fn truncations(&self, loss: Loss) -> Vec<CommittedTruncation> {
+        let mut found: Vec<_> = (self.unsaved.lock().iter())
+            .filter(|((kind, ..), _)| *kind == loss)
+            .map(|(_, truncation)| *truncation)
+            .collect();
         let entries = self.entries.read();
         let items = entries.values().map(Entry::item);
-        let unexplained = items.filter(|item| {
-            item.cause.contains(LACKS_COMMITTED) || item.cause.contains(REPLACED_BY_MIRROR)
-        });
-        found.extend(unexplained.map(|item| CommittedTruncation {
+        let items = items.filter(|item| loss.is_in(item));
+        found.extend(items.map(|item| CommittedTruncation {
             topic_id: item.topic_id,
             partition: item.partition,
             first_offset: item.first_offset,
@@ -51,6 +79,9 @@ impl Salvage {
             salvaged: true,
             by_mirror: item.cause.contains(REPLACED_BY_MIRROR),
         }));
+        if loss == Loss::AcknowledgedAlone {
+            found.truncate(MAX_REPORTED);
+        }
         found
     }
 }

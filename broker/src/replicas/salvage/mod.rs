@@ -1,5 +1,6 @@
 //! The salvage store, which keeps and serves copies of the records that this broker's replicas
-//! truncated after unclean leader elections. Each saved range of records is called an item.
+//! truncated after unclean leader elections, or had acknowledged alone. Each saved range of records
+//! is called an item.
 //!
 //! Invariant: the files are the source of truth, and all other state can be rebuilt from them.
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
@@ -34,6 +35,7 @@ use crate::cluster::event_reporter::EventReports;
 use crate::cluster::freshness::Freshness;
 use crate::replicas::disk_threads::blocking;
 use catalogue::Catalogue;
+pub use committed::Loss;
 use kuorum_partition::{REPLACED_BY_MIRROR, Salvager, Stopwatch};
 
 /// The maximum number of saved copies of truncated records that the broker keeps, however small
@@ -94,8 +96,8 @@ pub struct Salvage {
     /// The on-disk cache of summaries of the saved records, opened on first use. The lock is held
     /// throughout a scan of the salvage directories.
     catalogue: Mutex<Option<Catalogue>>,
-    /// Each partition's last truncation of committed records that were not all salvaged.
-    unsaved: Mutex<BTreeMap<(TopicId, PartitionIndex), CommittedTruncation>>,
+    /// Each partition's last truncation of each kind whose records were not all salvaged.
+    unsaved: Mutex<BTreeMap<(Loss, TopicId, PartitionIndex), CommittedTruncation>>,
     wake: Notify,
     /// Limits how many requests read saved records from disk at the same time.
     pub(crate) readers: Semaphore,
@@ -264,7 +266,10 @@ impl Salvage {
         let entries = self.entries.read();
         let mut newest_first: Vec<&Item> = entries.values().map(Entry::item).collect();
         newest_first.retain(|item| !item.cause.contains(REPLACED_BY_MIRROR));
-        newest_first.sort_by_key(|item| Reverse((item.created_at, item.id())));
+        newest_first.sort_by_key(|item| {
+            let age = Reverse((item.created_at, item.id()));
+            (item.is_acknowledged_alone(), age)
+        });
         let mut gone = Vec::new();
         let (mut total, mut count) = (0_u64, 0);
         let mut of_partition: HashMap<(TopicId, PartitionIndex), u64> = HashMap::new();

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionChange};
+use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader};
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 use kuorum_replication::FollowerStep;
@@ -11,7 +12,8 @@ use kuorum_transport::http::client::read_body;
 use serde_json::Value;
 
 use super::*;
-use crate::testing::{TestBroker, Topic, batch_at, topic_id};
+use crate::testing::client::Client;
+use crate::testing::{TestBroker, Topic, batch, batch_at, leader_change, topic_id};
 use kuorum_partition::Effects;
 
 const TOPIC: &str = "telemetry-logs";
@@ -108,6 +110,50 @@ async fn nothing_is_salvaged_by_an_ordinary_truncation_or_when_disabled() {
     broker.services.salvage.scan(None);
     assert!(broker.services.salvage.list("", 10).is_empty());
     assert!(!data(&broker).join("salvage").exists());
+}
+
+#[tokio::test]
+async fn a_clean_election_salvages_only_records_of_acks_one() {
+    for (acks, expected) in [(1, 1), (0, 0)] {
+        let broker = TestBroker::with(&[Topic {
+            name: TOPIC,
+            replicas: &[1, 2],
+            ..Topic::default()
+        }])
+        .await;
+        let request = ProduceRequest {
+            acks,
+            topic_data: vec![TopicProduceData {
+                name: TOPIC.to_owned(),
+                partition_data: vec![PartitionProduceData {
+                    index: 0,
+                    records: Some(batch(&["value"])),
+                }],
+                ..TopicProduceData::default()
+            }],
+            ..ProduceRequest::default()
+        };
+        Client::new(&broker, "CLIENT", "app")
+            .call(9, &request)
+            .await;
+        let election = leader_change(TOPIC, Some(2), 1);
+        broker.apply_metadata(vec![election]).await;
+        let hosted = broker.services.replicas.get(topic_id(TOPIC), 0).unwrap();
+        let now = broker.services.clock.now();
+        hosted.with(|partition, effects: &mut Effects| {
+            let FollowerStep::EpochEnd { ticket, epoch, .. } = partition.next_step(now) else {
+                panic!("a new follower compares histories");
+            };
+            assert_eq!(partition.log().end_offset(), Offset(1));
+            partition.on_epoch_end(&ticket, Some((epoch, Offset(0))), now, effects);
+        });
+        let salvage = &broker.services.salvage;
+        salvage.scan(None);
+        let reported = salvage.truncations(Loss::AcknowledgedAlone);
+        assert_eq!(reported.len(), expected, "acks={acks}");
+        assert!(reported.iter().all(|truncation| truncation.salvaged));
+        assert_eq!(salvage.truncations(Loss::Committed), []);
+    }
 }
 
 #[tokio::test]
@@ -234,11 +280,12 @@ async fn the_oldest_goes_first() {
         broker.services.clock.clone(),
         Arc::default(),
     );
-    let made = |epoch: i32, created_at: i64| {
+    let made = |epoch: i32, created_at: i64, cause: &str| {
         let dir = data(&broker).join("salvage");
         let mut renamed = item.item().clone();
         renamed.unclean_epoch = LeaderEpoch(epoch);
         renamed.created_at = Timestamp(created_at);
+        renamed.cause = cause.to_owned();
         let inside = dir.join(renamed.id().to_string());
         fs::create_dir_all(&inside).unwrap();
         for part in &renamed.parts {
@@ -253,9 +300,11 @@ async fn the_oldest_goes_first() {
         .unwrap();
     };
     let now = broker.services.clock.now().wall.0;
-    made(3, now - 1);
-    made(2, now);
-    made(9, now - 2);
+    made(3, now - 1, "unclean");
+    made(2, now, "unclean");
+    made(9, now - 2, "unclean");
+    // Records that were never committed displace none that were, although they are newer.
+    made(10, now + 1, salvage::ACKNOWLEDGED_ALONE);
     small.scan(Some(&MetadataImage::default()));
     let kept: Vec<i32> = small
         .list("", 10)

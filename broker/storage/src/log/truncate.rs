@@ -4,6 +4,7 @@
 //! log, and no checkpoint claims that more than this prefix is flushed.
 
 use std::io;
+use std::ops::Range;
 
 use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 
@@ -16,7 +17,7 @@ use crate::error::LogError;
 use crate::producer_state::ProducerStates;
 use crate::salvage::{self, Bounds, Cause, Item, SalvageOutcome, Source};
 use crate::segment::extent::header_at;
-use crate::segment::scan::BatchHeader;
+use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::{SNAPSHOT, Segment, SegmentError, file_name};
 
 impl<D: Dir> Log<D> {
@@ -118,8 +119,60 @@ impl<D: Dir> Log<D> {
             first,
             end,
             may_copy: true,
+            omits_idempotent: false,
         };
         Ok(salvage::salvage(&source, cause, into, bounds))
+    }
+
+    /// Like [`Self::salvage`], but copies only the batches in `offsets` that no idempotent producer
+    /// wrote. Returns no outcome if there is none.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn salvage_non_idempotent(
+        &mut self,
+        offsets: Range<Offset>,
+        cause: &Cause<'_>,
+        into: &D,
+        bounds: Bounds<'_>,
+    ) -> Result<Vec<SalvageOutcome>, LogError> {
+        self.finish_jobs()?;
+        let (from, end) = (offsets.start.max(self.start.at), offsets.end);
+        let first = match self.first_non_idempotent(from) {
+            Ok(Some(first)) if first.max(from) < end => first.max(self.start.at),
+            Ok(_) => return Ok(Vec::new()),
+            Err(cause) => return Ok(vec![SalvageOutcome::Failed(cause)]),
+        };
+        let source = Source {
+            dir: &self.dir,
+            segments: self.segments.from(first),
+            epochs: self.epochs.known(),
+            first,
+            end: end.min(self.end_offset()),
+            may_copy: true,
+            omits_idempotent: true,
+        };
+        Ok(salvage::salvage(&source, cause, into, bounds))
+    }
+
+    /// Returns the base offset of the first batch without a producer id, from the one that contains
+    /// `from` on.
+    fn first_non_idempotent(&self, from: Offset) -> io::Result<Option<Offset>> {
+        for segment in self.segments.from(from) {
+            let Some(begin) = salvage::find_batch(segment, from)? else {
+                continue;
+            };
+            let mut scan = Scan::new(&*segment.log, begin.position, segment.size);
+            loop {
+                match scan.next_header()? {
+                    Step::Batch(header) if salvage::is_idempotent(&header.view()) => {}
+                    Step::Batch(header) => return Ok(Some(header.view().base_offset())),
+                    Step::Bad(why) => return Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+                    Step::End => break,
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Deletes the unneeded copies of this log's records from the salvage directory `dir`, and
@@ -127,6 +180,8 @@ impl<D: Dir> Log<D> {
     /// between the copy and the truncation, the log still has all the records, so the copy is
     /// unneeded. They are copied again when the truncation does happen. Called after the log is
     /// opened.
+    ///
+    /// Items that were acknowledged alone stay, because a new process could not make them again.
     ///
     /// # Errors
     ///
@@ -144,7 +199,7 @@ impl<D: Dir> Log<D> {
                 && self.end_offset() >= item.end_offset
                 && epochs.within(item.first_offset, item.end_offset) == item.epochs;
             // A leader epoch can recur in another history, with other records.
-            if is_in_log && self.has_first_batch_of(dir, &item)? {
+            if is_in_log && !item.is_acknowledged_alone() && self.has_first_batch_of(dir, &item)? {
                 salvage::remove(dir, &item.id())?;
                 removed.push(item);
             }

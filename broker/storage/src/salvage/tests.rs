@@ -127,6 +127,74 @@ fn values(contents: &Contents<SimDir>, summary: &Summary, from: u64) -> Vec<(u64
     seen
 }
 
+/// Returns a log with one batch of three records for each letter. An idempotent producer wrote `i`.
+fn mixed(disk: &SimDir, batches: &str) -> Log<SimDir> {
+    let (mut log, mut sequence) = (open(disk), 0);
+    for letter in batches.chars() {
+        let mut builder = BatchBuilder::new(Codec::None);
+        if letter == 'i' {
+            builder.set_producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+            sequence += 3;
+        }
+        for _ in 0..3 {
+            builder.append(Timestamp(10), None, Some(&[b'v'; 80]), &[]);
+        }
+        append(&mut log, &builder.build(), 1);
+    }
+    log
+}
+
+#[test]
+fn what_was_acknowledged_alone_is_saved_without_idempotent_batches() {
+    let cause = Cause {
+        reason: ACKNOWLEDGED_ALONE,
+        ..cause()
+    };
+    // Each row has the batches, the range of them to save, and those that are saved.
+    for (batches, range, expected) in [
+        ("ppppppppp", 1..8, vec![1, 2, 3, 4, 5, 6, 7]),
+        ("ppppppppp", 0..3, vec![0, 1, 2]),
+        ("ipiiiiiiiipi", 0..12, vec![1, 10]),
+        ("piiiip", 1..5, vec![]),
+        ("pp", 2..3, vec![]),
+    ] {
+        let disk = SimDir::new(1);
+        let (mut log, dir) = (mixed(&disk, batches), disk.subdirectory(SALVAGE));
+        let offsets = Offset(range.start * 3)..Offset(range.end * 3);
+        let outcomes = log.salvage_non_idempotent(offsets, &cause, &dir, ALWAYS);
+        if expected.is_empty() {
+            assert!(outcomes.unwrap().is_empty() && !dir.exists().unwrap());
+            continue;
+        }
+        let item = kept(outcomes);
+        assert!(item.complete && item.is_acknowledged_alone(), "{item:?}");
+        let contents = Contents::of(&dir, item);
+        let summary = contents.summarise().unwrap();
+        assert_eq!(summary.damage, None, "{batches}");
+        let saved = values(&contents, &summary, 0).into_iter();
+        let saved = Vec::from_iter(saved.map(|(_, offset, _)| offset));
+        let expected = expected.iter().flat_map(|batch| batch * 3..batch * 3 + 3);
+        assert_eq!(saved, Vec::from_iter(expected), "{batches}");
+    }
+}
+
+/// The records can return from another replica, be committed, and be lost to an unclean election.
+#[test]
+fn an_item_without_idempotent_batches_does_not_stand_in_for_a_whole_one() {
+    let disk = SimDir::new(1);
+    let (mut log, dir) = (mixed(&disk, "pip"), disk.subdirectory(SALVAGE));
+    let alone = Cause {
+        reason: ACKNOWLEDGED_ALONE,
+        unclean_epoch: LeaderEpoch(2),
+        ..cause()
+    };
+    kept(log.salvage_non_idempotent(Offset(0)..Offset(9), &alone, &dir, ALWAYS));
+    let removed = log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
+    assert_eq!(removed, []);
+    let whole = kept(log.salvage(Offset(0), &cause(), &dir, ALWAYS));
+    assert_eq!(Contents::of(&dir, whole).summarise().unwrap().records, 9);
+}
+
 fn raw(log: &Log<SimDir>, from: i64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut at = Offset(from);

@@ -110,6 +110,9 @@ pub enum Event {
         end: Offset,
         /// Whether the range was written before the partition's last unclean election.
         unclean: bool,
+        /// The uncommitted offsets in the range that this process acknowledged with `acks=1`,
+        /// except to idempotent producers.
+        acknowledged_alone: Vec<Offset>,
         /// The result of salvaging the range, if that was attempted.
         aside: Option<SetAside>,
     },

@@ -1,6 +1,9 @@
 //! Records lost in an unclean election are salvaged: a replica saves exactly the range that it
 //! truncates, once. At the end, every committed record is in the log or salvaged on some broker.
 //!
+//! A process also salvages what it acknowledged alone and truncates after a clean election. One that
+//! acknowledged nothing alone salvages nothing then.
+//!
 //! The exceptions are records removed by DeleteRecords, and disks that were lost or failed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +19,8 @@ pub struct GivenUpIsSalvaged {
     aside: BTreeMap<(PartitionNumber, BrokerId), Offset>,
     /// The partitions for which a disk error prevented salvaging.
     failed: BTreeSet<PartitionNumber>,
+    /// The replicas that have ever acknowledged a write with `acks=1`.
+    acknowledgers: BTreeSet<(PartitionNumber, BrokerId)>,
     disk_lost: bool,
 }
 
@@ -46,6 +51,15 @@ impl Checker for GivenUpIsSalvaged {
                 });
                 Ok(())
             }
+            Event::Acked {
+                partition,
+                broker,
+                all: false,
+                ..
+            } => {
+                self.acknowledgers.insert((*partition, *broker));
+                Ok(())
+            }
             Event::DiskLost { .. } => {
                 self.disk_lost = true;
                 Ok(())
@@ -56,13 +70,17 @@ impl Checker for GivenUpIsSalvaged {
                 first,
                 end,
                 unclean,
+                acknowledged_alone,
                 aside,
             } => {
                 if *aside == Some(SetAside::Failed) {
                     self.failed.insert(*partition);
                 }
                 let reach = self.aside.entry((*partition, *broker)).or_default();
-                let judged = judge(*first, *end, *unclean, *aside, *reach);
+                let judged = match !unclean && self.acknowledgers.contains(&(*partition, *broker)) {
+                    true => judge_alone(acknowledged_alone, *aside, *reach),
+                    false => judge(*first, *end, *unclean, *aside, *reach),
+                };
                 if let Some(SetAside::Kept { end, .. }) = aside {
                     *reach = (*reach).max(*end);
                 }
@@ -147,15 +165,42 @@ fn judge(
         }) if kept > first.max(before) || until < end => {
             Err(format!("only [{kept}, {until}) had been set aside"))
         }
+        Some(SetAside::Alone { .. }) => Err("only part of it was set aside".to_owned()),
         Some(SetAside::OutOfBounds) => Err("there was room, and it was not used".to_owned()),
         _ => Ok(()),
     }
 }
 
+/// Checks that a truncation after a clean election salvaged the `acknowledged` offsets. As in
+/// [`judge`], the item may omit those below `before`.
+fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset) -> Verdict {
+    let saved = match aside {
+        None => Offset::ZERO..Offset::ZERO,
+        Some(SetAside::Alone { first, end } | SetAside::KeptBefore { first, end }) => {
+            if first <= before {
+                Offset::ZERO..end
+            } else {
+                first..end
+            }
+        }
+        Some(SetAside::Failed) => return Ok(()),
+        Some(other) => return Err(format!("no unclean election explains {other:?}")),
+    };
+    match acknowledged.iter().find(|offset| !saved.contains(offset)) {
+        Some(offset) => Err(format!("{offset} was acknowledged, and is not set aside")),
+        None => Ok(()),
+    }
+}
+
 /// Checks that no broker has a record in two items, because replaying both would duplicate it.
+/// Items that were acknowledged alone are known to repeat records.
 fn once(partition: &PartitionState<'_>) -> Verdict {
     let mut seen: BTreeSet<(BrokerId, Place)> = BTreeSet::new();
-    for item in &partition.salvaged {
+    for item in partition
+        .salvaged
+        .iter()
+        .filter(|item| !item.acknowledged_alone)
+    {
         for record in &item.records {
             if !seen.insert((item.broker, place(record))) {
                 return Err(format!(

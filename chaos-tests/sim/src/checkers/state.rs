@@ -17,6 +17,11 @@ pub enum SetAside {
         end: Offset,
         complete: bool,
     },
+    /// Only what the replica may have acknowledged alone was salvaged.
+    Alone {
+        first: Offset,
+        end: Offset,
+    },
     /// An earlier process salvaged the range, but died before truncating it.
     KeptBefore {
         first: Offset,
@@ -34,6 +39,8 @@ pub struct Salvaged {
     pub first: Offset,
     pub end: Offset,
     pub records: Vec<(Offset, Logged)>,
+    /// Whether it was salvaged only because the broker had acknowledged records alone.
+    pub acknowledged_alone: bool,
 }
 
 /// A record as a log holds it.

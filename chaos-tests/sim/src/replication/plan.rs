@@ -25,6 +25,7 @@ pub struct Plan {
     /// `leader.election.replica.wait.ms`.
     pub replica_wait: Duration,
     /// The number of producers per partition. Every other one is idempotent, including the first.
+    /// The third uses `acks=1`, and is not idempotent if the balancer runs.
     pub producers: usize,
     /// The percentage of acknowledgements after which a producer takes a long pause.
     pub rests: usize,

@@ -164,6 +164,7 @@ pub(super) fn salvaged(
             first: item.first_offset,
             end: item.end_offset,
             records: held,
+            acknowledged_alone: item.is_acknowledged_alone(),
         });
     }
     Ok(found)

@@ -196,6 +196,11 @@ const ROWS: &[Row] = &[
 /// Mutations that runs with the balancer must detect.
 const OF_BALANCER: &[Row] = &[
     (
+        Mutation::AcknowledgedAloneNotSalvaged,
+        100,
+        &["given-up-is-salvaged"],
+    ),
+    (
         Mutation::BalancerDoesNotWait,
         200,
         &["balancer-keeps-its-rules"],
@@ -491,19 +496,19 @@ fn every_rule_of_repairs_is_missed() {
 
 #[test]
 #[ignore = "a mutation: `make sim-mutations` runs it"]
-fn the_replay_of_the_journal_is_missed() {
-    let options = without(Mutation::JournalNotReplayed);
-    assert!((1..=200).any(|seed| run(seed, options).violation.is_some()));
-}
-
-#[test]
-#[ignore = "a mutation: `make sim-mutations` runs it"]
 fn every_rule_of_clocks_is_missed() {
     for rule in OF_CLOCKS {
         let found = (1..=20).find_map(|seed| clocks::run(seed, without(rule)).violation);
         let checker = found.map(|violation| violation.checker);
         assert_eq!(checker, Some("nothing-expires-early"), "{rule:?}");
     }
+}
+
+#[test]
+#[ignore = "a mutation: `make sim-mutations` runs it"]
+fn the_replay_of_the_journal_is_missed() {
+    let options = without(Mutation::JournalNotReplayed);
+    assert!((1..=200).any(|seed| run(seed, options).violation.is_some()));
 }
 
 #[test]

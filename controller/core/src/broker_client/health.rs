@@ -113,6 +113,7 @@ impl BrokerClient {
             security: or_unfinished(security, "security", failed),
             strays: or_unfinished(strays, "stray logs", failed),
             truncations: or_unfinished(truncations, "truncations", failed),
+            acknowledged_alone: Vec::new(),
             damage: damage.unwrap_or_else(|| self.led_damage(image, broker.id)),
             rebuilt_files: or_unfinished(scrub, "rebuilt files", failed).rebuilt_files,
             archive: or_unfinished(archive, "archive", failed),

@@ -118,12 +118,11 @@ settings! {
         /// partition syncs its own file. Kuorum only.
         log_journal_bytes: u64 = "log.journal.bytes", int(0), "67108864";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
-        /// records that a replica truncated after an unclean election. The oldest data is deleted
-        /// first. Kuorum only.
+        /// acknowledged records that a replica truncated. Those that were only acknowledged with
+        /// `acks=1` are deleted first, then the oldest. Kuorum only.
         salvage_max_bytes: u64 = "salvage.max.bytes", long(0), "10737418240";
-        /// How long a replica may spend saving a copy of the records that it must truncate after an
-        /// unclean election. When the time is up, it keeps the partial copy and truncates. Kuorum
-        /// only.
+        /// How long a replica may spend saving a copy of the records that it must truncate. When
+        /// the time is up, it keeps the partial copy and truncates. Kuorum only.
         salvage_copy_max: Duration = "salvage.copy.max.ms", long(0), "2000";
 
         /// How long an empty group waits for more members before its first rebalance.

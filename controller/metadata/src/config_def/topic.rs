@@ -146,8 +146,8 @@ settings! {
         retention_ms: Option<i64> = "retention.ms", long(-1), "604800000", synonyms(&[
             is("log.retention.ms"), times("log.retention.minutes", MINUTE), times("log.retention.hours", HOUR),
         ]);
-        /// Whether a replica saves the records that it truncates after an unclean election, so that
-        /// they can be inspected and replayed. Kuorum only.
+        /// Whether a replica saves the records that it truncates after an unclean election, or had
+        /// acknowledged with `acks=1`, so that they can be inspected and replayed. Kuorum only.
         salvage_enable: bool = "salvage.enable", Boolean, "true", synonyms(&[is("salvage.enable")]);
         /// The maximum size of salvaged data (see `salvage.enable`) that a broker keeps for each
         /// partition; -1 for no limit. The oldest data is deleted first. Kuorum only.

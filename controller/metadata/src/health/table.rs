@@ -550,6 +550,14 @@ codes! {
             sent them again",
         remedy: "unless it was restored from a copy, its disk loses synced writes and should be replaced",
     }
+    UnreplicatedRecordsTruncated = "UNREPLICATED_RECORDS_TRUNCATED", Notice, Cluster {
+        meaning: "a leader was replaced before it had replicated records that it acknowledged with acks=1; a \
+            replay from salvage may repeat some that their producers have sent again",
+        remedy: "replay or export the items that you need with `kuorum salvage`, then delete them; to lose no \
+            record, produce with acks=all",
+        details: "The note ends when the items are deleted or expire. Records that were not salvaged are reported \
+            until their broker restarts. See [what is salvaged](how-to-a-power-cut.md#records-acknowledged-with-acks1).",
+    }
     FilesSetAside = "FILES_SET_ASIDE", Notice, Cluster {
         meaning: "a broker cut damaged bytes from a log when it started",
         remedy: "check its disk, and remove the file once the replica is in sync",

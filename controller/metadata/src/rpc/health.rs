@@ -19,6 +19,8 @@ pub struct BrokerHealth<P> {
     pub security: Option<SecurityReport>,
     pub strays: Vec<StrayLog>,
     pub truncations: Vec<CommittedTruncation>,
+    /// The truncations of uncommitted records that this broker had acknowledged with `acks=1`.
+    pub acknowledged_alone: Vec<CommittedTruncation>,
     pub damage: Vec<DamageReport>,
     pub rebuilt_files: Vec<String>,
     pub copying: Option<CopyReport>,

@@ -683,7 +683,7 @@ fn reported(what: &BrokerEventKind, happened_at: Timestamp) -> (&str, EventKind)
             bytes,
             complete,
         } => (
-            "written before an unclean election, and not known to be in the log that was elected",
+            "possibly acknowledged, and not known to be in the log that was elected",
             EventKind::SalvageSetAside {
                 item: item.clone(),
                 first_offset: *first_offset,

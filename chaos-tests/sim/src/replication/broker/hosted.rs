@@ -32,6 +32,8 @@ pub(in crate::replication) struct Replica {
     pub(super) proposed: Option<u64>,
     pub(super) led: Option<LeaderEpoch>,
     pub(super) high_watermark: Offset,
+    /// The offsets in its log that it acknowledged with `acks=1` to producers without an id.
+    pub(super) acknowledged_alone: Vec<Offset>,
 }
 
 /// The effects of one operation on a replica.
@@ -118,6 +120,7 @@ impl Shell for EffectQueue {
                 proposed: None,
                 led: None,
                 high_watermark: Offset::ZERO,
+                acknowledged_alone: Vec::new(),
             }),
         })
     }

@@ -99,6 +99,10 @@ impl World {
     ) {
         // There is at most one item, because salvaging never hits a limit in the simulation.
         let aside = fx.set_aside.pop().map(|aside| match aside {
+            SalvageOutcome::Kept(item) if item.is_acknowledged_alone() => SetAside::Alone {
+                first: item.first_offset,
+                end: item.end_offset,
+            },
             SalvageOutcome::Kept(item) => SetAside::Kept {
                 first: item.first_offset,
                 end: item.end_offset,
@@ -129,6 +133,7 @@ impl World {
                 )
             }
             // The log was salvaged before a deletion, or before a truncation that then failed.
+            (None, Some(SetAside::Alone { .. })) => (before.log_start, before.log_end, false),
             (None, Some(_)) => (before.log_start, before.log_end, true),
             (None, None) => return,
         };
@@ -141,6 +146,12 @@ impl World {
                 )
             });
         }
+        let mut acknowledged_alone = Vec::new();
+        if let Some(hosted) = self.hosted(broker, number) {
+            let offsets = &mut hosted.lock().acknowledged_alone;
+            offsets.retain(|offset| *offset >= before.high_watermark);
+            acknowledged_alone.extend(offsets.extract_if(.., |offset| *offset >= first));
+        }
         if fx.storage_failed.is_none() {
             self.checkers.event(&Event::Cut {
                 partition: number,
@@ -148,6 +159,7 @@ impl World {
                 first,
                 end,
                 unclean,
+                acknowledged_alone,
                 aside,
             });
         }

@@ -424,6 +424,11 @@ impl World {
             self.note(|| {
                 format!("broker {broker}, partition {partition}: acknowledges {value} at {offset}, all: {all}")
             });
+            if let (false, None) = (all, parked.producer)
+                && let Some(hosted) = self.hosted(broker, partition)
+            {
+                hosted.lock().acknowledged_alone.push(offset);
+            }
             self.checkers.event(&Event::Acked {
                 partition,
                 broker,

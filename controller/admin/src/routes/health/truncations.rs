@@ -1,4 +1,4 @@
-//! Reports committed records that replicas have truncated without an unclean election.
+//! Reports acknowledged records that replicas have truncated without an unclean election.
 
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::internal::CommittedTruncation;
@@ -29,6 +29,7 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
         let detail = format!("offsets {first} to {last} on broker {broker}{leader} ({fate})");
         Some(Item::partition(&topic.name, cut.partition).detail(detail))
     };
+    let alone = cx.brokers.each(|report| &report.acknowledged_alone);
     vec![
         Finding::new(
             HealthCode::CommittedRecordsTruncated,
@@ -37,6 +38,10 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
         Finding::new(
             HealthCode::MirrorRecordsSalvaged,
             replaced.into_iter().filter_map(item),
+        ),
+        Finding::new(
+            HealthCode::UnreplicatedRecordsTruncated,
+            alone.filter_map(|(broker, cut)| item((broker, *cut))),
         ),
     ]
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use kuorum_admin_api::{ReplicaTruncation, UncleanElection};
 use kuorum_rules::events::{Event, EventKind};
+use kuorum_storage::salvage::ItemId;
 
 /// Returns the unclean elections in `events`, oldest first. When a replica truncated its log, the
 /// lost records are attributed to the most recent unclean election of that partition.
@@ -112,7 +113,11 @@ fn add_loss(election: &mut UncleanElection, event: &Event) {
             election.lost_records = election.lost_end_offset.map(|end| end - diverged);
         }
         EventKind::SalvageSetAside { item, .. } if !election.salvage.contains(item) => {
-            election.salvage.push(item.clone());
+            // An item of a later epoch comes from a clean election.
+            let is_later = |id: ItemId| id.unclean_epoch.0 > election.leader_epoch;
+            if !item.parse().is_ok_and(is_later) {
+                election.salvage.push(item.clone());
+            }
         }
         EventKind::SalvageFailed { .. } => election.salvage_failed = true,
         _ => {}
