@@ -32,7 +32,7 @@ pub(super) async fn run(
     reserve: Option<u64>,
     membership: Arc<Membership>,
 ) {
-    let _waiting = dir.wait_when_full();
+    let _waiting = dir.wait_out_shortages();
     let (mut space, mut logged) = (Space::default(), SpaceLevel::Ample);
     let (mut syncs, mut sampled) = (SyncTimes::default(), Instant::now());
     loop {

@@ -560,10 +560,8 @@ impl Hosted {
         if let Some(failure) = storage_failed {
             error!(topic = %self.topic, partition = self.index, directory = %self.directory, cause = %failure,
                    "a partition is offline because its log failed");
-            if !failure.is_transient() {
-                // The receiver is gone only during shutdown.
-                drop(self.sinks.failures.send((self.directory, failure)));
-            }
+            // The receiver is gone only during shutdown.
+            drop(self.sinks.failures.send((self.directory, failure)));
         }
     }
 

@@ -42,6 +42,10 @@ const MAX_REPAIRS: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The least wait after a failed attempt. One that took longer is followed by as long a wait.
 const RETRY: Duration = Duration::from_millis(500);
+/// A worn sector can take seconds to fail, so reading it again may use only this share of the disk's
+/// time, with waits of at most `MAX_READ_RETRY`.
+const READ_RETRY_SHARE: u32 = 10;
+const MAX_READ_RETRY: Duration = Duration::from_secs(60);
 /// The timeouts for a request that is answered from memory, and for one that reads the disk.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -142,7 +146,13 @@ impl Repairer {
         record(&hosted, &result, sources.archive_error.get());
         // However a step ends, a replica must not keep the task spinning.
         sleep(STEP_PAUSE).await;
-        let wait = result.map_or(RETRY.max(began.elapsed()), |_| Duration::ZERO);
+        let wait = match result {
+            Ok(_) => Duration::ZERO,
+            Err(RepairError::Unreadable) => {
+                (began.elapsed() * READ_RETRY_SHARE).clamp(RETRY, MAX_READ_RETRY)
+            }
+            Err(_) => RETRY.max(began.elapsed()),
+        };
         (hosted.key(), wait)
     }
 }

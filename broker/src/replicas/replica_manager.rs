@@ -161,7 +161,11 @@ impl ReplicaManager {
 
     /// Opens the logs that were found on disk at startup. Blocks. See [`ReplicaSet::open_found`].
     pub fn open_found(&self) -> Opened {
-        self.set.open_found(&self.hosts)
+        let opened = self.set.open_found(&self.hosts);
+        for (_, dir) in self.log_dirs().roots() {
+            dir.finish_recovery();
+        }
+        opened
     }
 
     /// Returns the state in which each log was found at startup, such as intact, behind or empty.

@@ -12,7 +12,7 @@ pub(crate) mod health;
 pub(crate) mod open_files;
 mod reclaim;
 pub(crate) mod rewrite;
+pub(crate) mod shortage;
 pub(crate) mod sim_dir;
 pub(crate) mod space;
-pub(crate) mod space_wait;
 mod spare;

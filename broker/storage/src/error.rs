@@ -1,9 +1,8 @@
 //! Log errors, grouped by how the caller can handle them.
 //!
-//! Invariant: an I/O error is never retried. It becomes a [`StorageFailure`] that every later call
-//! returns. The exception is a transient error that does not indicate a bad disk, which fails one
-//! request and takes no directory offline. An unreadable block is not an error here, but
-//! damage (`disk/bad_blocks.rs`).
+//! Invariant: an I/O error that reaches a log is never retried. It becomes a [`StorageFailure`] that
+//! every later call in that log directory returns. A shortage is waited out before it gets here
+//! (`disk/shortage.rs`), and an unreadable block is not an error but damage (`disk/bad_blocks.rs`).
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, Sequence};
 use rustix::io::Errno;
 use thiserror::Error;
 
-/// An I/O error. Unless it is transient, it permanently fails the log and its log directory.
+/// An I/O error. In the files of a log or a log directory, it takes that directory offline.
 #[derive(Clone, Debug, Error)]
 #[error("{what} in {path}: {cause}")]
 pub struct StorageFailure {
@@ -31,12 +30,6 @@ impl StorageFailure {
             path,
             cause: Arc::new(cause),
         }
-    }
-
-    /// Returns whether the error is transient rather than a disk fault: a resource shortage, or a
-    /// file that was deliberately removed while still in use.
-    pub fn is_transient(&self) -> bool {
-        is_transient(&self.cause)
     }
 }
 
@@ -58,6 +51,12 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(|code| short.contains(&code))
 }
 
+/// Returns whether the error means that the disk or a quota has no blocks or inodes left.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
+}
+
 /// Returns whether the error wraps `Removed`.
 pub(crate) fn is_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Removed>())
@@ -69,10 +68,6 @@ pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound || is_removed(&error) => Ok(()),
         result => result,
     }
-}
-
-pub(crate) fn is_transient(error: &io::Error) -> bool {
-    is_shortage(error) || is_removed(error)
 }
 
 /// Why a batch was not appended. The log is unchanged, unless the error is `Storage`.

@@ -275,7 +275,7 @@ impl<D: Dir> Journal<D> {
     /// Records the result of a commit. An error takes the directory offline.
     pub fn finish_commit(&self, commit: Commit<D>, result: io::Result<()>) {
         if let Err(cause) = result {
-            self.fail("write the journal", permanent(cause));
+            self.fail("write the journal", cause);
             return;
         }
         let mut state = self.state.lock();
@@ -330,11 +330,6 @@ impl<D: Dir> Journal<D> {
         self.health.fail(&failure);
         failure
     }
-}
-
-/// Keeps an error from counting as transient, for a write that cannot be repeated.
-fn permanent(cause: io::Error) -> io::Error {
-    io::Error::new(cause.kind(), cause)
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //!
 //! The crate is synchronous, with no async runtime and no clock. All I/O goes through [`Dir`].
 //!
-//! Invariant: data is only durable after a flush that began after it was written. An I/O error,
-//! unless transient, permanently fails the log and its log directory.
+//! Invariant: data is only durable after a flush that began after it was written. An I/O error
+//! that reaches a log takes its log directory offline. [`AnyDir`] first waits out shortages.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]
@@ -48,9 +48,9 @@ pub use disk::dir::{Dir, DirFile, Entry};
 pub use disk::file_range::FileRange;
 pub use disk::health::DirHealth;
 pub use disk::open_files::OpenFiles;
-pub use disk::sim_dir::SimDir;
+pub use disk::shortage::ShortageWaitGuard;
+pub use disk::sim_dir::{PassingError, SimDir};
 pub use disk::space::{Space, SpaceGauge, SpaceLevel};
-pub use disk::space_wait::SpaceWaitGuard;
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};

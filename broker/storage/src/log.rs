@@ -19,7 +19,7 @@ use crate::config::LogConfig;
 use crate::disk::dir::Dir;
 use crate::disk::health::DirHealth;
 use crate::disk::space::SpaceLevel;
-use crate::error::{LogError, StorageFailure, is_transient};
+use crate::error::{LogError, StorageFailure};
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::ProducerStates;
 use crate::recovery::{self, Recovery};
@@ -97,9 +97,8 @@ pub struct SegmentInfo {
 pub struct Log<D: Dir> {
     dir: D,
     config: LogConfig,
-    /// Whether the log directory is online, shared with the other logs in it. When this log fails,
-    /// the field is replaced with a separate value in the failed state, so that this log stays
-    /// failed even if the directory stays online.
+    /// Whether the log directory is online, shared with the other logs in it. A log has no failed
+    /// state of its own, because only a directory's failure is reported to the controllers.
     health: Arc<DirHealth>,
     segments: Segments<D>,
     start: Start,
@@ -130,6 +129,7 @@ pub struct Log<D: Dir> {
     suspects: Mutex<BTreeSet<Offset>>,
     /// Unset only if no segment is damaged, which saves looking at each.
     may_have_holes: bool,
+    retries: repair::Retries,
 }
 
 impl<D: Dir> Log<D> {
@@ -191,6 +191,7 @@ impl<D: Dir> Log<D> {
             wall: now.wall,
             latest: latest.map(|(time, _)| time),
             suspects: Mutex::default(),
+            retries: repair::Retries::default(),
         };
         let expiration = log.config.producer_id_expiration_ms;
         log.producers.states.expire(now.wall, expiration);
@@ -296,24 +297,14 @@ impl<D: Dir> Log<D> {
         self.health.check()
     }
 
-    /// Marks the log and its log directory as failed after an I/O error.
-    fn fail(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
+    /// Takes the log directory offline after an I/O error.
+    fn fail(&self, what: &'static str, cause: io::Error) -> StorageFailure {
         let failure = StorageFailure::new(self.dir.path(), what, cause);
         self.health.fail(&failure);
-        self.health = Arc::new(DirHealth::failed(failure.clone()));
         failure
     }
 
-    /// Like [`Self::fail`], for operations that cannot leave the log half changed. A transient
-    /// error, which does not indicate a bad disk, fails only this call and leaves the log usable.
-    fn fail_unless_transient(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
-        match is_transient(&cause) {
-            true => StorageFailure::new(self.dir.path(), what, cause),
-            false => self.fail(what, cause),
-        }
-    }
-
-    fn fail_segment(&mut self, what: &'static str, error: SegmentError) -> LogError {
+    fn fail_segment(&self, what: &'static str, error: SegmentError) -> LogError {
         match error {
             SegmentError::Io(cause) => self.fail(what, cause).into(),
             SegmentError::Corrupt(offset) => LogError::Corrupt { offset },

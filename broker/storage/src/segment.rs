@@ -26,7 +26,7 @@ use kuorum_protocol::{Offset, Timestamp};
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
 use crate::disk::space::check_room_to_copy;
-use crate::error::is_removed;
+use crate::error::{is_out_of_space, is_removed};
 use crate::segment::offset_index::{IndexEntry, OffsetIndex};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::time_index::TimeIndex;
@@ -175,16 +175,21 @@ pub(crate) struct Segment<D: Dir> {
 impl<D: Dir> Segment<D> {
     /// Creates an empty segment. Its directory entries are durable once the directory is synced.
     pub(crate) fn create(dir: &D, base: Offset, now: Timestamp) -> io::Result<Self> {
-        Self::create_as(dir, base, "", now)
+        Self::create_files(dir, base, "", now)
     }
 
-    /// Creates an empty segment whose file names have the suffix `ending`.
+    /// Creates an empty segment for a copy that can be abandoned. Its file names have the suffix
+    /// `ending`, until it is [renamed](Self::renamed).
     pub(crate) fn create_as(
         dir: &D,
         base: Offset,
         ending: &str,
         now: Timestamp,
     ) -> io::Result<Self> {
+        Self::create_files(&dir.without_space_wait(), base, ending, now)
+    }
+
+    fn create_files(dir: &D, base: Offset, ending: &str, now: Timestamp) -> io::Result<Self> {
         let create =
             |extension| dir.create_file(&format!("{}{ending}", file_name(base, extension)));
         let files = [create(LOG)?, create(INDEX)?, create(TIME_INDEX)?];
@@ -539,7 +544,7 @@ impl<D: Dir> Segment<D> {
         self.allocated = self.size;
         self.trusted_from = self.trusted_from.min(self.size);
         if self.size < self.protected {
-            self.replace_by_copy(dir)?;
+            self.replace_by_copy(dir, None)?;
         }
         self.log.set_len(self.size)?;
         self.log.sync_data()?;
@@ -550,17 +555,18 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Switches to a copy of the log file, leaving the original unchanged for sockets that are
-    /// still sending from it.
-    fn replace_by_copy(&mut self, dir: &D) -> io::Result<()> {
+    /// Switches to a copy of the log file's batches, leaving the original unchanged for sockets
+    /// that are still sending from it. The original stays under the name `kept_as`, if that is
+    /// given. Does nothing if the disk has no room.
+    pub(crate) fn replace_by_copy(&mut self, dir: &D, kept_as: Option<&str>) -> io::Result<()> {
         let name = file_name(self.base, LOG);
         // Recovery removes leftover files with this suffix.
-        let temporary = format!("{name}.cut{CLEANED}");
-        let copy = dir.create_file(&temporary);
+        let mut temporary = format!("{name}.cut{CLEANED}");
+        let copy = dir.without_space_wait().create_file(&temporary);
         let copied = copy.and_then(|copy| copy_bytes(dir, &*self.log, 0..self.size, &copy, 0));
         if let Err(cause) = copied {
             let _ = dir.remove(&temporary);
-            if cause.kind() != io::ErrorKind::StorageFull {
+            if !is_out_of_space(&cause) {
                 return Err(cause);
             }
             tracing::warn!(
@@ -568,6 +574,14 @@ impl<D: Dir> Segment<D> {
                 "not enough space to copy a segment before truncating it; a fetch response in flight may fail its CRC check"
             );
             return Ok(());
+        }
+        if let Some(kept_as) = kept_as {
+            // Recovery gives a file with this suffix its final name.
+            let swap = format!("{name}{SWAP}");
+            dir.rename(&temporary, &swap)?;
+            dir.sync()?;
+            dir.rename(&name, kept_as)?;
+            temporary = swap;
         }
         dir.rename(&temporary, &name)?;
         dir.sync()?;

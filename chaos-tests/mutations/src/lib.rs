@@ -110,6 +110,20 @@ pub enum Mutation {
     SlowQuorumDeposes,
     /// An unreadable block takes its log directory offline.
     BadBlockFailsDirectory,
+    /// A disk operation that lacks descriptors, memory or space is not repeated.
+    ShortageFailsDirectory,
+    /// A copy that could be abandoned waits on a full disk, and keeps the space that it has taken.
+    CopiesWaitForSpace,
+    /// The only copy of a range is given up after its first failed read.
+    UnreadableIsGivenUpAtOnce,
+    /// A segment whose unreadable range is given up loses its old file.
+    UnreadableFileIsDropped,
+    /// Filler for an unreadable block is written over that block.
+    FailedReadsAreWrittenBack,
+    /// A download that cannot be moved into its log takes the log directory offline.
+    RefillFailsLog,
+    /// Each refill starts as if the others needed no space.
+    RefillsFillDisk,
     /// A follower fetches across tombstones and markers that its leader has removed.
     FollowerSkipsPurges,
     /// A restarted follower takes equal leader epochs as proof of equal records.
@@ -203,6 +217,10 @@ pub enum Mutation {
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
     /// (before KIP-858).
     WipedCountsAsIntact,
+    /// A sole replica is assigned to the empty directory on which its broker started by mistake.
+    AbsentDirectoryIsForgotten,
+    /// A sole replica leads whenever its broker returns with other directories and an intact log.
+    AnyReturnedDirectoryLeads,
     /// A cut that takes no record leaves the epochs that begin where it cuts (KAFKA-10706).
     EmptyEpochsStay,
     /// A broker that finds a log damaged when it opens it keeps that to itself.
@@ -452,6 +470,13 @@ impl Mutation {
         Self::HungFollowerStays,
         Self::SlowQuorumDeposes,
         Self::BadBlockFailsDirectory,
+        Self::ShortageFailsDirectory,
+        Self::CopiesWaitForSpace,
+        Self::UnreadableIsGivenUpAtOnce,
+        Self::UnreadableFileIsDropped,
+        Self::FailedReadsAreWrittenBack,
+        Self::RefillFailsLog,
+        Self::RefillsFillDisk,
         Self::FollowerSkipsPurges,
         Self::EpochsProveHistory,
         Self::TermsProveHistory,
@@ -497,6 +522,8 @@ impl Mutation {
         Self::RecoveryForgetsArchive,
         Self::LeaderAcknowledgesAlone,
         Self::WipedCountsAsIntact,
+        Self::AbsentDirectoryIsForgotten,
+        Self::AnyReturnedDirectoryLeads,
         Self::EmptyEpochsStay,
         Self::DamageGoesUntold,
         Self::DamageIsNotRepaired,

@@ -117,6 +117,10 @@ impl Dir for Disk {
         self.inner.link(name, &to.inner, as_name)
     }
 
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        self.inner.move_to(name, &to.inner)
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.inner.sync()
     }

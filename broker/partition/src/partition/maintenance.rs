@@ -563,14 +563,9 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Fails the replica in the same step as the error, so that nothing more is appended,
-    /// acknowledged or read (KAFKA-10778). A transient error that left the log unchanged fails only
-    /// the current request.
+    /// acknowledged or read (KAFKA-10778).
     pub(super) fn fail(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
-            return;
-        }
-        if failure.is_transient() && self.log.failure().is_none() {
-            self.offsets_before_failure = None;
             return;
         }
         self.role = Role::Failed(failure.clone());

@@ -8,7 +8,7 @@ use std::ops::Range;
 use kuorum_metadata::archive::RemoteLog;
 use kuorum_protocol::Offset;
 use kuorum_storage::log::Prefix;
-use kuorum_storage::{Dir, LogConfig};
+use kuorum_storage::{Dir, LogConfig, LogError};
 
 use super::{Effects, Partition, Role};
 
@@ -50,11 +50,21 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Puts the downloaded records before the log. Returns `false` if they no longer fit. Blocks on
     /// the disk.
-    pub fn finish_refill(&mut self, prefix: Prefix<D>, fx: &mut Effects<T>) -> bool {
+    ///
+    /// # Errors
+    /// `Storage`. The replica goes on serving, unless the error was in its own files.
+    pub fn finish_refill(
+        &mut self,
+        prefix: Prefix<D>,
+        fx: &mut Effects<T>,
+    ) -> Result<bool, LogError> {
         let Some(refill) = self.plan_refill() else {
-            return false;
+            return Ok(false);
         };
         let prepended = self.log.prepend(prefix, refill.offsets.start);
-        (prepended.map_err(|error| self.log_failed(error, fx))).unwrap_or(false)
+        if let Some(failure) = self.log.failure() {
+            self.fail(&failure, fx);
+        }
+        prepended
     }
 }

@@ -63,6 +63,8 @@ impl<D: Dir, T> Partition<D, T> {
         let progress = Progress {
             high_watermark: self.high_watermark,
             may_give_up_to,
+            is_replicated: self.known.replicas.len() > 1,
+            now: now.monotonic,
         };
         let (start, was_damaged) = (self.log.start_offset(), self.is_damaged());
         let lacked_epochs = !self.log.unknown_epochs().is_empty();

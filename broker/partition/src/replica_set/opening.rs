@@ -11,7 +11,7 @@ use kuorum_protocol::{DirectoryId, TopicId};
 use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::parallel::in_parallel;
 use kuorum_storage::salvage::SALVAGE;
-use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, LogError, Recovery};
+use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, Recovery};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -113,14 +113,6 @@ impl<S: Shell> ReplicaSet<S> {
         let opened = self.log_dirs.open_log(found, keeps_all(), shell.now());
         let (log, recovery) = match opened {
             Ok(opened) => opened,
-            Err(LogError::Storage(failure)) if failure.is_transient() => {
-                // The error is transient, so the log is probably intact. Panic rather than start
-                // without it, which would report its records to the controllers as lost.
-                panic!(
-                    "the log of {}-{} cannot be opened now: {failure}",
-                    found.topic, found.partition
-                );
-            }
             Err(error) => {
                 error!(target: LOGGER, topic = %found.topic, partition = found.partition, directory = %found.directory,
                        cause = %error, "a log could not be opened");

@@ -1,7 +1,9 @@
 //! Downloads the older records of restored partitions, so that they no longer need the archive.
 //!
 //! Invariant: a download is kept outside its partition's directory until it is whole, and resumes
-//! after a restart. It stops before the disk is short of space.
+//! after a restart. If it lacks space or meets a disk error, it is removed and nothing else fails.
+
+mod space;
 
 use std::io;
 use std::ops::Range;
@@ -13,14 +15,15 @@ use kuorum_partition::Refill;
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::Offset;
 use kuorum_storage::log::Prefix;
-use kuorum_storage::{AnyDir, Dir, SpaceLevel};
+use kuorum_storage::{AnyDir, Dir, DirFile, SpaceLevel};
 use tracing::{info, warn};
 
 use super::schedule::{Failure, Schedule};
 use super::{Archive, reader};
-use crate::replicas::disk_threads::blocking;
+use crate::replicas::disk_threads::{blocking, run_blocking};
 use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
+use space::Demand;
 
 /// The subdirectory of a log directory that holds the unfinished downloads.
 const DIRECTORY: &str = "refill";
@@ -46,7 +49,7 @@ async fn refill(
 ) -> Result<bool, Failure> {
     let mut roots = archive.replicas.log_dirs().roots();
     let root = roots.find(|(id, _)| *id == hosted.directory);
-    let root = root.map(|(_, root)| root.subdirectory(DIRECTORY));
+    let root = root.map(|(_, root)| root.subdirectory(DIRECTORY).without_space_wait());
     drop(roots);
     let Some((plan, parent)) = current_plan(archive, &hosted).zip(root) else {
         return Ok(false);
@@ -57,22 +60,21 @@ async fn refill(
         hosted: &hosted,
         plan: &plan,
     };
-    let downloaded = Box::pin(download.run(parent.clone())).await;
+    let refilled = Box::pin(download.refill(&parent)).await;
     archive.refills.lock().remove(&hosted.key());
-    let Some(mut prefix) = downloaded? else {
+    // A download is kept only where a later attempt is likely to continue it.
+    if matches!(refilled, Ok(true) | Err(Failure::Disk(_))) {
+        let name = name(hosted.key());
+        let remove = move || match parent.subdirectory(&name).exists()? {
+            true => parent.remove_all(&name),
+            false => Ok(()),
+        };
+        if let Err(cause) = hosted.disk_threads().run(remove).await {
+            warn!(topic = %hosted.topic, partition = hosted.index, %cause, "a download could not be removed");
+        }
+    }
+    if !refilled? {
         return Ok(false);
-    };
-    let replica = Arc::clone(&hosted);
-    let finish = move || {
-        prefix.seal().map_err(|error| error.to_string())?;
-        let fits = replica.with(|partition, fx| partition.finish_refill(prefix, fx));
-        let removed = parent.remove_all(&name(replica.key()));
-        removed.map(|()| fits).map_err(|error| error.to_string())
-    };
-    if !hosted.disk_threads().run(finish).await? {
-        return Err("the downloaded records do not fit the log"
-            .to_owned()
-            .into());
     }
     info!(topic = %hosted.topic, partition = hosted.index, first = plan.offsets.start.0,
           end = plan.offsets.end.0, "a restored replica has its older records again");
@@ -99,6 +101,61 @@ struct Download<'a> {
 }
 
 impl Download<'_> {
+    /// Downloads the records and gives them to the log. Returns `false` if they are no longer wanted.
+    async fn refill(&self, parent: &AnyDir) -> Result<bool, Failure> {
+        self.check_room(parent.clone()).await?;
+        let Some(mut prefix) = self.run(parent.clone()).await? else {
+            return Ok(false);
+        };
+        let replica = Arc::clone(self.hosted);
+        let finish = move || {
+            prefix.seal()?;
+            replica.with(|partition, fx| partition.finish_refill(prefix, fx))
+        };
+        let finished = self.hosted.disk_threads().run(finish).await;
+        match finished.map_err(Failure::disk)? {
+            true => Ok(true),
+            false => Err(Failure::disk("the downloaded records do not fit the log")),
+        }
+    }
+
+    /// Checks that the disk has room for this refill beside the others that are due on it.
+    async fn check_room(&self, parent: AnyDir) -> Result<(), Failure> {
+        let own = (self.plan.estimated_bytes(), self.hosted.key());
+        let others = run_blocking(|| self.other_refills());
+        let earlier = others.iter().filter(|other| **other < own);
+        let up_to_own = own.0 + earlier.map(|(bytes, _)| bytes).sum::<u64>();
+        let all = own.0 + others.iter().map(|(bytes, _)| bytes).sum::<u64>();
+        let check = move || {
+            parent.create().map_err(Failure::disk)?;
+            let demand = Demand {
+                all,
+                up_to_own,
+                downloaded: downloaded_bytes(&parent).map_err(Failure::disk)?,
+            };
+            match parent.space() {
+                Ok(space) if !demand.fits(space, parent.activity().space().ample_room()) => {
+                    Err(Failure::disk(format!(
+                        "the refills on its disk need about {all} bytes, and with {} free they \
+                         would leave it short of space",
+                        space.available_bytes + demand.downloaded
+                    )))
+                }
+                _ => Ok(()),
+            }
+        };
+        self.hosted.disk_threads().run(check).await
+    }
+
+    /// Returns the estimated size of each other refill that is due on the same disk.
+    fn other_refills(&self) -> Vec<(u64, Key)> {
+        let (own, mut others) = (self.hosted, self.archive.replicas.all());
+        others.retain(|other| other.directory == own.directory && other.key() != own.key());
+        let size = |other| Some(current_plan(self.archive, other)?.estimated_bytes());
+        let sizes = others.iter().map(|other| Some((size(other)?, other.key())));
+        sizes.flatten().collect()
+    }
+
     /// Returns `None` if the records are no longer wanted.
     async fn run(&self, parent: AnyDir) -> Result<Option<Prefix<AnyDir>>, Failure> {
         let (store, until) = (self.archive.store(), self.plan.offsets.end);
@@ -122,12 +179,12 @@ impl Download<'_> {
                     return Ok(None);
                 }
                 if parent.space_level() >= SpaceLevel::Low {
-                    return Err("the disk is short of space".to_owned().into());
+                    return Err(Failure::disk("the disk is short of space"));
                 }
                 let now = self.archive.clock.now();
                 let append = move || prefix.append(&records, now).map(|()| prefix);
                 let appended = self.hosted.disk_threads().run(append).await;
-                prefix = appended.map_err(|error| error.to_string())?;
+                prefix = appended.map_err(Failure::disk)?;
             }
             if prefix.end_offset() == next {
                 return Err(lacks(next).into());
@@ -136,23 +193,12 @@ impl Download<'_> {
         Ok(Some(prefix))
     }
 
-    async fn open(&self, parent: AnyDir) -> Result<Prefix<AnyDir>, String> {
+    async fn open(&self, parent: AnyDir) -> Result<Prefix<AnyDir>, Failure> {
         let (plan, now) = (self.plan.clone(), self.archive.clock.now());
         let dir = parent.subdirectory(&name(self.hosted.key()));
-        let open = move || {
-            parent.create().map_err(|error| error.to_string())?;
-            let prefix = Prefix::open(dir, plan.config.clone(), plan.offsets.clone(), now);
-            let prefix = prefix.map_err(|error| error.to_string())?;
-            let needed = plan.estimated_bytes().saturating_sub(prefix.size_bytes());
-            match parent.space() {
-                Ok(space) if space.available_bytes < needed => Err(format!(
-                    "it needs about {needed} bytes, and the disk has {} free",
-                    space.available_bytes
-                )),
-                _ => Ok(prefix),
-            }
-        };
-        self.hosted.disk_threads().run(open).await
+        let open = move || Prefix::open(dir, plan.config, plan.offsets, now);
+        let opened = self.hosted.disk_threads().run(open).await;
+        opened.map_err(Failure::disk)
     }
 
     fn record_progress(&self, reached: Offset) {
@@ -170,6 +216,18 @@ impl Download<'_> {
             .await;
         self.hosted.pacing.admit(&archive.clock).await;
     }
+}
+
+/// Returns the size of the downloads in `parent`, which may grow or be removed meanwhile.
+fn downloaded_bytes(parent: &AnyDir) -> io::Result<u64> {
+    let mut bytes = 0;
+    for download in parent.list()? {
+        let dir = parent.subdirectory(&download.name);
+        let files = dir.list().unwrap_or_default().into_iter();
+        let sizes = files.flat_map(|file| dir.open(&file.name)?.len());
+        bytes += sizes.sum::<u64>();
+    }
+    Ok(bytes)
 }
 
 /// Removes the downloads of partitions that were deleted or moved meanwhile.

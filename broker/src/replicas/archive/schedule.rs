@@ -26,6 +26,9 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 pub(super) enum Failure {
     #[error(transparent)]
     Store(#[from] ArchiveError),
+    /// The broker's own disk has no room for the work, or cannot take its files.
+    #[error("{0}")]
+    Disk(String),
     #[error("{0}")]
     Other(String),
 }
@@ -37,6 +40,10 @@ impl From<String> for Failure {
 }
 
 impl Failure {
+    pub(super) fn disk(cause: impl std::fmt::Display) -> Self {
+        Self::Disk(cause.to_string())
+    }
+
     /// Whether an object is missing or damaged.
     pub(super) fn is_loss(&self) -> bool {
         matches!(self, Self::Store(error) if error.is_loss())

@@ -117,18 +117,18 @@ impl EpochsFile {
     }
 
     /// Like [`Self::write_below`], but returns the text for the caller to write without the log's
-    /// lock. If that fails, pass the returned offset to [`Self::mark_stale`]. Returns `None` while
-    /// [`Self::flushed`] may write the file, since the two must not overlap.
-    pub(crate) fn begin_write(&mut self, end: Offset) -> Option<(String, Offset)> {
+    /// lock. Returns `None` while [`Self::flushed`] may write the file, since the two must not
+    /// overlap.
+    pub(crate) fn begin_write(&mut self, end: Offset) -> Option<String> {
         let is_due = (self.trusted_below..end).contains(&self.accurate_below);
         (is_due && self.unknown.is_empty()).then(|| {
-            let stale_from = std::mem::replace(&mut self.accurate_below, EVERYTHING);
-            (self.known.to_text(), stale_from)
+            self.accurate_below = EVERYTHING;
+            self.known.to_text()
         })
     }
 
     /// Notes that the file is out of date from offset `from` on.
-    pub(crate) fn mark_stale(&mut self, from: Offset) {
+    fn mark_stale(&mut self, from: Offset) {
         self.accurate_below = self.accurate_below.min(from);
     }
 

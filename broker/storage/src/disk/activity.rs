@@ -4,14 +4,13 @@
 //! seeing that number.
 
 use std::fmt;
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::shortage::ShortageWait;
 use super::space::SpaceGauge;
-use super::space_wait::SpaceWait;
 
 /// The maximum number of concurrent disk operations that are tracked. Further ones go untracked,
 /// because the oldest are enough to detect a hung disk.
@@ -29,7 +28,7 @@ pub struct DiskActivity {
     is_simulating: AtomicBool,
     is_hung: AtomicBool,
     space: SpaceGauge,
-    pub(super) space_wait: SpaceWait,
+    pub(super) shortage: ShortageWait,
     /// The total duration and the number of the flushes since `take_flush_time`.
     flushes: Mutex<(Duration, u32)>,
 }
@@ -43,7 +42,7 @@ impl Default for DiskActivity {
             is_simulating: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             space: SpaceGauge::default(),
-            space_wait: SpaceWait::default(),
+            shortage: ShortageWait::new(false),
             flushes: Mutex::default(),
         }
     }
@@ -67,6 +66,14 @@ impl Drop for SlotGuard<'_> {
 }
 
 impl DiskActivity {
+    /// Creates the tracker of a real disk, whose operations sleep during a shortage.
+    pub(super) fn of_real_disk() -> Self {
+        Self {
+            shortage: ShortageWait::new(true),
+            ..Self::default()
+        }
+    }
+
     /// Runs and tracks an operation that the page cache may serve, as it does most writes.
     pub(crate) fn track<R>(&self, operation: impl FnOnce() -> R) -> R {
         let _slot = self.take_slot();
@@ -82,11 +89,6 @@ impl DiskActivity {
             free.is_ok()
         });
         slot.map(SlotGuard)
-    }
-
-    /// Runs and tracks an operation that needs disk space, and that is safe to repeat.
-    pub(crate) fn track_write<R>(&self, write: impl Fn() -> io::Result<R>) -> io::Result<R> {
-        self.track(|| self.space_wait.run(write))
     }
 
     /// Runs and tracks a sync. Its completion shows that the disk itself responds.

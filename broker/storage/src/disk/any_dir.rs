@@ -1,7 +1,8 @@
 //! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
 //!
-//! Each call is forwarded exactly once, except if it meets a bad block or a vanished directory. The cost per
-//! system call is one dynamic dispatch, plus tracking the operation in [`DiskActivity`].
+//! Each call is forwarded exactly once, except if it meets a shortage, a bad block or a vanished
+//! directory. The cost per system call is one dynamic dispatch, plus tracking the operation in
+//! [`DiskActivity`].
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -17,17 +18,43 @@ use parking_lot::Mutex;
 use crate::disk::activity::DiskActivity;
 use crate::disk::bad_blocks;
 use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::disk::shortage::ShortageWaitGuard;
 use crate::disk::space::{Space, SpaceLevel};
-use crate::disk::space_wait::SpaceWaitGuard;
 use crate::disk::spare;
+use crate::error::is_shortage;
 use crate::meta_properties::META_PROPERTIES;
 
 /// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
 #[derive(Clone, Debug)]
 pub struct AnyDir {
     inner: Arc<dyn Directory>,
-    activity: Arc<DiskActivity>,
+    disk: Disk,
     pinned_in: Option<Arc<Parent>>,
+}
+
+/// Runs the operations of a directory and its files.
+#[derive(Clone, Debug)]
+struct Disk {
+    activity: Arc<DiskActivity>,
+    /// See [`Dir::without_space_wait`].
+    waits_for_space: bool,
+}
+
+impl Disk {
+    /// Runs and tracks an operation that is safe to repeat. The watchdog sees its wait as a hang.
+    fn run<R>(&self, operation: impl FnMut() -> io::Result<R>) -> io::Result<R> {
+        self.activity.track(|| self.run_untracked(operation))
+    }
+
+    fn run_untracked<R>(&self, operation: impl FnMut() -> io::Result<R>) -> io::Result<R> {
+        (self.activity.shortage).run(self.waits_for_space, operation)
+    }
+
+    /// Runs and tracks a sync, which is repeated only if it could not open its file.
+    fn sync(&self, sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        let activity = &self.activity;
+        sync_once(|| activity.track_sync(|| activity.shortage.run(false, &sync)))
+    }
 }
 
 /// The log directory in which a directory is [pinned](Dir::pinned_in), until it is unpinned.
@@ -37,8 +64,8 @@ type Parent = Mutex<Option<Arc<dyn Directory>>>;
 #[derive(Debug)]
 pub struct AnyFile {
     inner: Box<dyn DirFile>,
-    activity: Arc<DiskActivity>,
-    has_logged_bad_block: AtomicBool,
+    disk: Disk,
+    has_failed_reads: AtomicBool,
 }
 
 /// A type-erased lock.
@@ -64,6 +91,7 @@ trait Directory: Send + Sync + Debug {
     fn remove_all(&self, name: &str) -> io::Result<()>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn link(&self, name: &str, to: &AnyDir, as_name: &str) -> io::Result<()>;
+    fn move_to(&self, name: &str, to: &AnyDir) -> io::Result<()>;
     fn sync(&self) -> io::Result<()>;
     fn sync_parent(&self) -> io::Result<()>;
     fn lock(&self, name: &str) -> io::Result<Option<AnyLock>>;
@@ -120,6 +148,13 @@ impl<D: Dir> Directory for D {
         }
     }
 
+    fn move_to(&self, name: &str, to: &AnyDir) -> io::Result<()> {
+        match to.inner.as_any().downcast_ref::<D>() {
+            Some(to) => Dir::move_to(self, name, to),
+            None => Err(io::ErrorKind::CrossesDevices.into()),
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         Dir::sync(self)
     }
@@ -151,16 +186,23 @@ impl<D: Dir> Directory for D {
 impl AnyDir {
     /// Wraps `dir`, erasing its type.
     pub fn new(dir: impl Dir) -> Self {
+        let activity = match dir.as_any().is::<crate::RealDir>() {
+            true => DiskActivity::of_real_disk(),
+            false => DiskActivity::default(),
+        };
         Self {
             inner: Arc::new(dir),
-            activity: Arc::default(),
+            disk: Disk {
+                activity: Arc::new(activity),
+                waits_for_space: true,
+            },
             pinned_in: None,
         }
     }
 
     /// Returns the tracker of in-flight operations in this directory and its subdirectories.
     pub fn activity(&self) -> &Arc<DiskActivity> {
-        &self.activity
+        &self.disk.activity
     }
 
     /// Measures the disk, updates [`Dir::space_level`], and holds spare space if there is enough.
@@ -170,17 +212,24 @@ impl AnyDir {
     /// If the file system does not report its space.
     pub fn check_space(&self, reserve: Option<u64>) -> io::Result<Space> {
         let space = Dir::space(self)?;
-        self.activity.space().measured(space, reserve);
+        self.activity().space().measured(space, reserve);
         if let Some(path) = self.as_path() {
             spare::adjust(path, space);
         }
         Ok(space)
     }
 
-    /// Makes writes wait while the disk is full. Returns `None` for a simulated directory.
-    pub fn wait_when_full(&self) -> Option<SpaceWaitGuard> {
-        let dir = super::dir::RealDir::new(self.as_path()?);
-        Some(self.activity.space_wait.enable(dir))
+    /// Makes operations wait out long shortages, and not only brief ones. Returns `None` for a
+    /// simulated directory, whose shortage cannot end while its thread waits.
+    pub fn wait_out_shortages(&self) -> Option<ShortageWaitGuard> {
+        self.as_path()?;
+        Some(self.activity().shortage.enable())
+    }
+
+    /// Notes that the node has read what it needs to start. From now on, a failed read is reported
+    /// without a pause, so that another replica can lead.
+    pub fn finish_recovery(&self) {
+        self.activity().shortage.finish_recovery();
     }
 
     /// Runs `operation`, and once more if it found the directory gone and that could be created again.
@@ -200,11 +249,7 @@ impl AnyDir {
             return Ok(false);
         };
         // If the whole log directory is gone, its disk may be unmounted.
-        if self
-            .activity
-            .track(|| parent.open(META_PROPERTIES))
-            .is_err()
-        {
+        if self.disk.run(|| parent.open(META_PROPERTIES)).is_err() {
             return Ok(false);
         }
         if Dir::create(self)? {
@@ -220,8 +265,8 @@ impl AnyDir {
     fn opened(&self, inner: Box<dyn DirFile>) -> AnyFile {
         AnyFile {
             inner,
-            has_logged_bad_block: AtomicBool::new(false),
-            activity: Arc::clone(&self.activity),
+            disk: self.disk.clone(),
+            has_failed_reads: AtomicBool::new(false),
         }
     }
 
@@ -250,7 +295,7 @@ impl Dir for AnyDir {
     fn subdirectory(&self, name: &str) -> Self {
         Self {
             inner: self.inner.subdirectory(name),
-            activity: Arc::clone(&self.activity),
+            disk: self.disk.clone(),
             pinned_in: None,
         }
     }
@@ -266,73 +311,83 @@ impl Dir for AnyDir {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(CopiesWaitForSpace => self.clone()))]
+    fn without_space_wait(&self) -> Self {
+        let mut dir = self.clone();
+        dir.disk.waits_for_space = false;
+        dir
+    }
+
     fn create(&self) -> io::Result<bool> {
-        self.activity.track_write(|| self.inner.create())
+        self.disk.run(|| self.inner.create())
     }
 
     fn exists(&self) -> io::Result<bool> {
-        self.activity.track(|| self.inner.exists())
+        self.disk.run(|| self.inner.exists())
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        self.in_existing(|| self.activity.track(|| self.inner.list()))
+        self.in_existing(|| self.disk.run(|| self.inner.list()))
     }
 
     fn open(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.activity.track(|| self.inner.open(name))?;
+        let opened = self.disk.run(|| self.inner.open(name))?;
         Ok(self.opened(opened))
     }
 
     fn create_file(&self, name: &str) -> io::Result<AnyFile> {
-        let create = || self.activity.track_write(|| self.inner.create_file(name));
+        let create = || self.disk.run(|| self.inner.create_file(name));
         Ok(self.opened(self.in_existing(create)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.activity.track(|| self.inner.remove(name))
+        self.disk.run(|| self.inner.remove(name))
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
         // Bypass the tracking that detects a hung disk, because removing many files is slow even on
         // a healthy one.
-        self.inner.remove_all(name)
+        self.disk.run_untracked(|| self.inner.remove_all(name))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.activity.track_write(|| self.inner.rename(from, to))
+        self.disk.run(|| self.inner.rename(from, to))
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
-        self.activity
-            .track_write(|| self.inner.link(name, to, as_name))
+        to.disk.run(|| self.inner.link(name, to, as_name))
+    }
+
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        self.disk.run(|| self.inner.move_to(name, to))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.in_existing(|| sync_once(|| self.activity.track_sync(|| self.inner.sync())))
+        self.in_existing(|| self.disk.sync(|| self.inner.sync()))
     }
 
     fn sync_parent(&self) -> io::Result<()> {
-        sync_once(|| self.activity.track_sync(|| self.inner.sync_parent()))
+        self.disk.sync(|| self.inner.sync_parent())
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<AnyLock>> {
-        self.inner.lock(name)
+        self.disk.run_untracked(|| self.inner.lock(name))
     }
 
     fn space(&self) -> io::Result<Space> {
-        self.activity.track(|| self.inner.space())
+        self.disk.run(|| self.inner.space())
     }
 
     fn space_level(&self) -> SpaceLevel {
-        self.activity.space().level()
+        self.activity().space().level()
     }
 
     fn is_hung(&self) -> bool {
-        self.activity.is_hung()
+        self.activity().is_hung()
     }
 
     fn boot_id(&self) -> io::Result<String> {
-        self.inner.boot_id()
+        self.disk.run_untracked(|| self.inner.boot_id())
     }
 }
 
@@ -346,16 +401,16 @@ impl AnyFile {
         if !bad_blocks::is_cause_of(&error) {
             return Err(error);
         }
-        if !self.has_logged_bad_block.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%error, at, "a read failed; blocks that stay unreadable count as damage");
-        }
-        (self.activity).track(|| bad_blocks::read_around(&*self.inner, buf, at))
+        self.disk.activity.shortage.pause_after_failed_read();
+        let (file, has_failed) = (&*self.inner, &self.has_failed_reads);
+        self.disk
+            .run(|| bad_blocks::read_around(file, buf, at, has_failed))
     }
 }
 
-/// Leaves a bad block to the blocking read that follows.
-fn block_on_bad_blocks(error: io::Error) -> io::Error {
-    match bad_blocks::is_cause_of(&error) {
+/// Leaves a bad block or a shortage to the blocking read that follows.
+fn leave_to_blocking_read(error: io::Error) -> io::Error {
+    match bad_blocks::is_cause_of(&error) || is_shortage(&error) {
         true => io::ErrorKind::WouldBlock.into(),
         false => error,
     }
@@ -367,78 +422,82 @@ impl DirFile for AnyFile {
     }
 
     fn send_at(&self, to: BorrowedFd<'_>, len: usize, at: u64) -> io::Result<usize> {
-        self.activity.track(|| self.inner.send_at(to, len, at))
+        // `EAGAIN` means a full socket here, so the call must not wait.
+        (self.disk.activity).track(|| self.inner.send_at(to, len, at))
+    }
+
+    fn has_failed_reads(&self) -> bool {
+        self.has_failed_reads.load(Ordering::Relaxed)
     }
 
     fn retire(&self) {
-        self.activity.track(|| self.inner.retire());
+        self.disk.activity.track(|| self.inner.retire());
     }
 
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.activity.track(|| self.inner.read_at(buf, at))
+        self.disk.run(|| self.inner.read_at(buf, at))
     }
 
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.inner
             .read_at_once(buf, at)
-            .map_err(block_on_bad_blocks)
+            .map_err(leave_to_blocking_read)
     }
 
     fn read_full_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        let read = self.activity.track(|| self.inner.read_full_at(buf, at));
+        let read = self.disk.run(|| self.inner.read_full_at(buf, at));
         read.or_else(|error| self.read_around_bad_blocks(error, buf, at))
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        let read = self.activity.track(|| self.inner.read_uncached_at(buf, at));
+        let read = self.disk.run(|| self.inner.read_uncached_at(buf, at));
         read.or_else(|error| self.read_around_bad_blocks(error, buf, at))
     }
 
     fn evict(&self) {
-        self.activity.track(|| self.inner.evict());
+        self.disk.activity.track(|| self.inner.evict());
     }
 
     fn evict_range(&self, at: u64, len: u64) {
-        self.activity.track(|| self.inner.evict_range(at, len));
+        self.disk.activity.track(|| self.inner.evict_range(at, len));
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.activity.space().charge(buf.len() as u64);
-        self.activity.track_write(|| self.inner.write_at(buf, at))
+        self.disk.activity.space().charge(buf.len() as u64);
+        self.disk.run(|| self.inner.write_at(buf, at))
     }
 
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.activity
-            .track_write(|| self.inner.write_hint_at(buf, at))
+        self.disk.run(|| self.inner.write_hint_at(buf, at))
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.activity.track(|| self.inner.len())
+        self.disk.run(|| self.inner.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.activity.track(|| self.inner.set_len(len))
+        self.disk.run(|| self.inner.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        sync_once(|| self.activity.track_sync(|| self.inner.sync_data()))
+        self.disk.sync(|| self.inner.sync_data())
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let (space, more) = (self.activity.space(), len.saturating_sub(self.len()?));
+        let (space, more) = (self.disk.activity.space(), len.saturating_sub(self.len()?));
         if space.level_after(more) > SpaceLevel::Ample {
             return Err(io::ErrorKind::StorageFull.into());
         }
         space.charge(more);
-        self.activity.track(|| self.inner.allocate(len))
+        self.disk.activity.track(|| self.inner.allocate(len))
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        self.activity.track(|| self.inner.modified())
+        self.disk.run(|| self.inner.modified())
     }
 
     fn read_up_to(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
-        let read = self.activity.track(|| self.inner.read_up_to(wanted, at));
+        let read = self.disk.run(|| self.inner.read_up_to(wanted, at));
         read.or_else(|error| {
             let mut bytes = vec![0; wanted];
             let count = self.read_around_bad_blocks(error, &mut bytes, at)?;
@@ -450,6 +509,6 @@ impl DirFile for AnyFile {
     fn read_up_to_at_once(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
         self.inner
             .read_up_to_at_once(wanted, at)
-            .map_err(block_on_bad_blocks)
+            .map_err(leave_to_blocking_read)
     }
 }

@@ -7,6 +7,7 @@
 //! Invariant: reads whose bytes are sent unchecked do not come here.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
 
@@ -22,9 +23,14 @@ pub(super) fn is_cause_of(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
 }
 
-/// Repeats a failed read one block at a time, and fills in those that fail again. Returns the byte
-/// count, like [`DirFile::read_full_at`].
-pub(super) fn read_around(file: &dyn DirFile, buf: &mut [u8], at: u64) -> io::Result<usize> {
+/// Repeats a failed read one block at a time, and fills in those that fail again. Sets
+/// `has_failed` if it does. Returns the byte count, like [`DirFile::read_full_at`].
+pub(super) fn read_around(
+    file: &dyn DirFile,
+    buf: &mut [u8],
+    at: u64,
+    has_failed: &AtomicBool,
+) -> io::Result<usize> {
     let length = (buf.len() as u64).min(file.len()?.saturating_sub(at)) as usize;
     let mut done = 0;
     while done < length {
@@ -34,7 +40,12 @@ pub(super) fn read_around(file: &dyn DirFile, buf: &mut [u8], at: u64) -> io::Re
         match file.read_full_at(block, position) {
             Ok(read) if read < size => return Ok(done + read),
             Ok(_) => {}
-            Err(error) if is_cause_of(&error) => block.fill(FILL),
+            Err(error) if is_cause_of(&error) => {
+                block.fill(FILL);
+                if !has_failed.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(%error, at = position, "a read failed; blocks that stay unreadable count as damage");
+                }
+            }
             Err(error) => return Err(error),
         }
         done += size;

@@ -606,6 +606,14 @@ impl Dir for ChaosDir {
         )
     }
 
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        match self.chaos {
+            // The journal can undo only changes within one directory.
+            Some(_) => self.link(name, to, name).and_then(|()| self.remove(name)),
+            None => self.real.move_to(name, &to.real),
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         let Some(chaos) = &self.chaos else {
             return self.real.sync();

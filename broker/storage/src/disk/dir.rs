@@ -77,6 +77,12 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Hard-links the file `name` as `as_name` in the directory `to`. Durable after `to.sync`. Not
     /// every file system supports this.
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()>;
+    /// Moves the file `name` to the directory `to`, which must be on the same file system and have
+    /// no such file. Durable after `to.sync`.
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        self.link(name, to, name)?;
+        self.remove(name)
+    }
     /// Makes this directory's entries durable.
     fn sync(&self) -> io::Result<()>;
     /// Makes this directory's entry in its parent durable.
@@ -91,6 +97,12 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     }
     /// Ends [`Self::pinned_in`] for all clones, before the directory is renamed or removed on purpose.
     fn unpin(&self) {}
+    /// Returns a handle for writing a copy that can be abandoned. Its writes fail at once on a full
+    /// disk, where they might otherwise wait for the space that the copy itself holds.
+    #[must_use]
+    fn without_space_wait(&self) -> Self {
+        self.clone()
+    }
     /// Returns whether a watchdog considers the disk hung.
     fn is_hung(&self) -> bool {
         false
@@ -164,6 +176,11 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     /// Announces that the file will be deleted or replaced. It stays readable through this handle,
     /// and its space is freed gradually once the handle is dropped.
     fn retire(&self) {}
+    /// Returns whether a read through this handle has ever replaced an unreadable block with
+    /// filler bytes.
+    fn has_failed_reads(&self) -> bool {
+        false
+    }
     /// Returns whether `send_at` is supported.
     fn can_send(&self) -> bool {
         false
@@ -248,9 +265,10 @@ impl RealDir {
     }
 
     fn sync_names(&self, path: &Path) -> io::Result<()> {
-        self.files
-            .retry_on_shortage(|| File::open(path))?
-            .sync_all()
+        let dir = self.files.retry_on_shortage(|| File::open(path))?;
+        // Without its errno, a failed sync does not count as a shortage and is not repeated.
+        dir.sync_all()
+            .map_err(|cause| io::Error::new(cause.kind(), cause))
     }
 }
 
@@ -346,6 +364,10 @@ impl Dir for RealDir {
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
         fs::hard_link(self.path.join(name), to.path.join(as_name))
+    }
+
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        fs::rename(self.path.join(name), to.path.join(name))
     }
 
     fn sync(&self) -> io::Result<()> {

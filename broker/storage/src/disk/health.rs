@@ -14,15 +14,16 @@ const LOGGER: &str = "kuorum_storage::log_dirs";
 pub struct DirHealth {
     failure: Mutex<Option<StorageFailure>>,
     failed: AtomicBool,
+    is_copy: bool,
 }
 
 impl DirHealth {
-    /// Creates a `DirHealth` that is already in the failed state. A log that has failed on its own
-    /// uses this to keep reporting `failure`, even though its log directory stays online.
-    pub(crate) fn failed(failure: StorageFailure) -> Self {
+    /// Creates the state of a directory that holds only a copy. Its failure is left to the caller
+    /// to log, because the enclosing log directory stays online.
+    pub(crate) fn of_copy() -> Self {
         Self {
-            failure: Mutex::new(Some(failure)),
-            failed: AtomicBool::new(true),
+            is_copy: true,
+            ..Self::default()
         }
     }
 
@@ -38,16 +39,13 @@ impl DirHealth {
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Takes the directory offline permanently, unless the failure is transient. Only the first
-    /// failure is kept and logged as an error.
+    /// Takes the directory offline permanently. Only the first failure is kept and logged.
     pub fn fail(&self, failure: &StorageFailure) {
-        if failure.is_transient() {
-            tracing::warn!(target: LOGGER, %failure, "a transient I/O error occurred; the log directory stays online");
-            return;
-        }
         let mut known = self.failure.lock();
         if known.is_none() {
-            tracing::error!(target: LOGGER, %failure, "a log directory is offline");
+            if !self.is_copy {
+                tracing::error!(target: LOGGER, %failure, "a log directory is offline");
+            }
             *known = Some(failure.clone());
             self.failed.store(true, Ordering::Release);
         }

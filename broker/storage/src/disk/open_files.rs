@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::{OFlags, fcntl_setfl};
@@ -30,10 +30,6 @@ const UNUSED_ROUNDS: u8 = 12;
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
 const EVICTION_BATCH: usize = 16;
-/// The delay before retrying when the process is out of file descriptors and the descriptor cache
-/// has no file that it can close. `PAUSES` is the maximum number of such delays.
-const PAUSE: Duration = Duration::from_millis(10);
-const PAUSES: usize = 100;
 
 /// The descriptor cache. It can exceed its limit while files are unsynced, retired or in use.
 #[derive(Debug)]
@@ -190,40 +186,43 @@ impl OpenFiles {
         }
     }
 
-    fn sync_and_close(&self, file: &Arc<Shared>) {
+    /// Returns whether the file was closed.
+    fn sync_and_close(&self, file: &Arc<Shared>) -> bool {
         let synced = match &*file.state.read() {
             State::Open { file: open, .. } => file.sync(open),
-            State::Closed(_) => return,
+            State::Closed(_) => return false,
         };
         // On error the file stays open, and the next write or sync reports the error.
-        if synced.is_ok() {
-            let closed = self.ring.lock().close(file);
-            drop(closed);
-        }
+        let closed = synced.ok().and_then(|()| self.ring.lock().close(file));
+        closed.is_some()
     }
 
-    /// Runs an operation that needs a descriptor. On a resource shortage, which is not a disk
-    /// fault, closes idle files and retries.
+    /// Runs an operation that needs a descriptor. On a shortage, retries for as long as it can
+    /// close files. Waiting is left to the caller, which then holds no file's lock.
     pub(crate) fn retry_on_shortage<R>(
         &self,
         mut take: impl FnMut() -> io::Result<R>,
     ) -> io::Result<R> {
-        for _ in 0..PAUSES {
+        loop {
             match take() {
-                Err(error) if is_shortage(&error) => {
-                    let found = {
-                        let mut ring = self.ring.lock();
-                        let all = ring.slots.len();
-                        ring.sweep(all, EVICTION_BATCH, 0)
-                    };
-                    if found.closed.is_empty() {
-                        std::thread::sleep(PAUSE);
-                    }
-                }
+                Err(error) if is_shortage(&error) && self.close_some() => {}
                 done => return done,
             }
         }
-        take()
+    }
+
+    /// Closes a few files that are not in use, and returns whether there were any.
+    fn close_some(&self) -> bool {
+        let found = {
+            let mut ring = self.ring.lock();
+            let all = ring.slots.len();
+            ring.sweep(all, EVICTION_BATCH, 0)
+        };
+        // Operations that wait might be the only ones that would sync these files.
+        let unsynced = found.unsynced.iter().take(EVICTION_BATCH);
+        let wanted = unsynced.filter(|_| found.closed.is_empty());
+        let closed = wanted.filter(|file| self.sync_and_close(file)).count();
+        closed + found.closed.len() > 0
     }
 }
 
@@ -331,8 +330,8 @@ impl Shared {
                 let code = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
                 self.lost.store(code, Ordering::Relaxed);
                 match is_shortage(&error) {
-                    // A shortage of descriptors or memory is normally reported as a transient
-                    // error. But after a failed sync it is unknown what reached the disk, so return
+                    // An operation that lacks descriptors or memory is normally
+                    // repeated. But after a failed sync it is unknown what reached the disk, so return
                     // the permanent error from `check` instead.
                     true => self.check(),
                     false => Err(error),
@@ -383,9 +382,8 @@ impl CachedFile {
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // The file was deleted and could not be reopened. A read treats that as a transient
-            // error. But the broker never writes to a file that it has deleted, so for a write it
-            // is a real failure. Convert it to an error that does not count as transient.
+            // The file was deleted and could not be reopened. A read treats that as damage. But
+            // the broker never writes to a file that it has deleted, so for a write it is a failure.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

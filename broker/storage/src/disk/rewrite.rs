@@ -18,6 +18,10 @@ pub(crate) fn rewrite(file: &impl DirFile, mut from: u64) -> io::Result<()> {
         let chunk = from - from % CHUNK;
         let until = end.min(chunk + CHUNK);
         let bytes = file.read_up_to((until - from) as usize, from)?;
+        if has_filler(file) {
+            // The disk may still have the bytes that could not be read.
+            return file.sync_data();
+        }
         // Use new pages, in case the file system has left the failed write's state on the old ones.
         file.evict_range(chunk, CHUNK);
         file.write_at(&bytes, from)?;
@@ -25,4 +29,9 @@ pub(crate) fn rewrite(file: &impl DirFile, mut from: u64) -> io::Result<()> {
         from = until;
     }
     Ok(())
+}
+
+#[cfg_attr(feature = "mutations", without(FailedReadsAreWrittenBack => false))]
+fn has_filler(file: &impl DirFile) -> bool {
+    file.has_failed_reads()
 }

@@ -24,6 +24,51 @@ use crate::disk::space::Space;
 
 const SECTOR: usize = 512;
 const ROOT: u64 = 0;
+/// The failed attempts that stand for 2.5 s without descriptors.
+const ATTEMPTS_WITHOUT_DESCRIPTORS: u64 = 25;
+
+/// An error that leaves the disk unchanged, and that a later attempt may not meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassingError {
+    /// `EMFILE`. Any operation can meet it, because idle files are closed and opened again.
+    ProcessDescriptors,
+    /// `ENFILE`, likewise.
+    SystemDescriptors,
+    /// `ENOMEM`, from any operation.
+    Memory,
+    /// `ENOSPC`, from an operation that changes a file or a directory.
+    Space,
+    /// `EIO`, from a read.
+    Read,
+}
+
+/// What a [`PassingError`] needs to know about an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Read,
+    Change,
+    Other,
+}
+
+impl PassingError {
+    fn of(self, operation: Operation) -> Option<Errno> {
+        match self {
+            Self::ProcessDescriptors => Some(Errno::MFILE),
+            Self::SystemDescriptors => Some(Errno::NFILE),
+            Self::Memory => Some(Errno::NOMEM),
+            Self::Space => (operation == Operation::Change).then_some(Errno::NOSPC),
+            Self::Read => (operation == Operation::Read).then_some(Errno::IO),
+        }
+    }
+}
+
+/// A [`PassingError`], and the numbers of the attempts that meet it.
+struct Passing {
+    error: PassingError,
+    failing: Range<u64>,
+    /// The attempts so far that this kind of error could have hit.
+    attempts: u64,
+}
 
 /// A directory of a simulated disk. Clones, and the directories inside it, share the disk.
 #[derive(Clone)]
@@ -93,7 +138,10 @@ struct Disk {
     failed_syncs: u64,
     failing_writes: u32,
     full: bool,
-    out_of_descriptors: bool,
+    /// While descriptors are short, the failed attempts since one last succeeded.
+    refused_opens: Option<u64>,
+    passing: Option<Passing>,
+    has_hard_links: bool,
     /// The number of writes, syncs and directory changes that may still happen before the simulated
     /// power loss. `None` if no power loss is scheduled.
     fuse: Option<u64>,
@@ -241,7 +289,7 @@ fn input_output_error() -> io::Error {
 
 impl Disk {
     /// Counts one change toward the scheduled power loss, and fails if the power is off.
-    fn change(&mut self) -> io::Result<()> {
+    fn count_change(&mut self) -> io::Result<()> {
         match &mut self.fuse {
             Some(0) => Err(power_is_off()),
             Some(left) => {
@@ -250,6 +298,24 @@ impl Disk {
             }
             None => Ok(()),
         }
+    }
+
+    /// Fails if a passing error is due for this attempt of an operation.
+    fn attempt(&mut self, operation: Operation) -> io::Result<()> {
+        if let Some(passing) = &mut self.passing
+            && let Some(errno) = passing.error.of(operation)
+        {
+            passing.attempts += 1;
+            if passing.failing.contains(&(passing.attempts - 1)) {
+                return Err(errno.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn change(&mut self) -> io::Result<()> {
+        self.attempt(Operation::Change)?;
+        self.count_change()
     }
 
     fn write_allowed(&mut self, grows: bool) -> io::Result<()> {
@@ -268,7 +334,7 @@ impl Disk {
     }
 
     fn sync_allowed(&mut self) -> io::Result<()> {
-        self.change()?;
+        self.count_change()?;
         self.syncs += 1;
         self.failing_syncs += u32::from(self.failing_number == Some(self.syncs));
         if self.failing_syncs > 0 {
@@ -279,11 +345,14 @@ impl Disk {
         Ok(())
     }
 
-    fn open_allowed(&self) -> io::Result<()> {
-        match self.out_of_descriptors {
-            true => Err(Errno::MFILE.into()),
-            false => Ok(()),
+    fn open_allowed(&mut self) -> io::Result<()> {
+        if let Some(refused) = &mut self.refused_opens {
+            *refused = (*refused + 1) % (ATTEMPTS_WITHOUT_DESCRIPTORS + 1);
+            if *refused > 0 {
+                return Err(Errno::MFILE.into());
+            }
         }
+        self.attempt(Operation::Other)
     }
 
     fn has_failing_suffix(&self, file: u64) -> bool {
@@ -334,6 +403,21 @@ impl Disk {
         id
     }
 
+    /// Gives a file a second name. Each name is the path of a directory and an entry in it.
+    fn add_name(&mut self, from: (&[String], &str), to: (&[String], &str)) -> io::Result<()> {
+        let ((source, name), (target, as_name)) = (from, to);
+        let node = self.dir(source)?.live.get(name).copied();
+        let node = node.ok_or_else(|| not_found(name))?;
+        self.change()?;
+        let dir = self.dir(target)?;
+        if dir.live.contains_key(as_name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        dir.live.insert(as_name.to_owned(), node);
+        dir.pending.push(NameChange::Link(as_name.to_owned(), node));
+        Ok(())
+    }
+
     fn forget_unreachable(&mut self) {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut queue = vec![ROOT];
@@ -366,7 +450,9 @@ impl SimDir {
             failed_syncs: 0,
             failing_writes: 0,
             full: false,
-            out_of_descriptors: false,
+            refused_opens: None,
+            passing: None,
+            has_hard_links: true,
             fuse: None,
             space: None,
             syncs: 0,
@@ -474,7 +560,7 @@ impl SimDir {
         Ok(file.is_unreadable(0..file.live.len()))
     }
 
-    /// Clears injected sync and write failures, and any lack of space or descriptors.
+    /// Clears injected sync and write failures, passing errors, and any lack of space or descriptors.
     pub fn clear_faults(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
@@ -482,12 +568,36 @@ impl SimDir {
         disk.failing_writes = 0;
         disk.failing_number = None;
         disk.full = false;
-        disk.out_of_descriptors = false;
+        disk.refused_opens = None;
+        disk.passing = None;
     }
 
-    /// Makes opening or creating a file fail with `EMFILE`, until [`Self::clear_faults`].
+    /// Makes opening or creating a file fail with `EMFILE`, until [`Self::clear_faults`]. Simulated
+    /// time stands still while a thread waits, so each such operation succeeds after as many
+    /// attempts as a real one makes in 2.5 s.
     pub fn run_out_of_descriptors(&self) {
-        self.disk.lock().out_of_descriptors = true;
+        self.disk.lock().refused_opens = Some(0);
+    }
+
+    /// Makes some attempts fail with `error`. They are numbered from 0 and from now on, counting
+    /// only the operations that this kind of error can hit.
+    pub fn fail_attempts(&self, error: PassingError, failing: Range<u64>) {
+        self.disk.lock().passing = Some(Passing {
+            error,
+            failing,
+            attempts: 0,
+        });
+    }
+
+    /// Returns how many attempts were numbered since [`Self::fail_attempts`].
+    pub fn attempts(&self) -> u64 {
+        let disk = self.disk.lock();
+        disk.passing.as_ref().map_or(0, |passing| passing.attempts)
+    }
+
+    /// Makes every hard link fail with `EPERM`, as on a file system that has none.
+    pub fn refuse_hard_links(&self) {
+        self.disk.lock().has_hard_links = false;
     }
 
     /// Sets whether the disk is full. While it is, writes cannot grow a file.
@@ -552,11 +662,14 @@ impl Dir for SimDir {
     }
 
     fn exists(&self) -> io::Result<bool> {
-        Ok(self.disk.lock().find(&self.path).is_ok())
+        let mut disk = self.disk.lock();
+        disk.attempt(Operation::Other)?;
+        Ok(disk.find(&self.path).is_ok())
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut disk = self.disk.lock();
+        disk.attempt(Operation::Other)?;
         let names = disk.dir(&self.path)?.live.clone();
         let is_dir = |node: &u64| matches!(disk.nodes.get(node), Some(Node::Dir(_)));
         Ok(names
@@ -587,12 +700,11 @@ impl Dir for SimDir {
     }
 
     fn create_file(&self, name: &str) -> io::Result<SimFile> {
-        if let Ok(file) = self.open(name) {
-            file.set_len(0)?;
-            return Ok(file);
+        match self.open(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            existing => return existing.and_then(|file| file.set_len(0).map(|()| file)),
         }
         let mut disk = self.disk.lock();
-        disk.open_allowed()?;
         disk.dir(&self.path)?;
         disk.write_allowed(true)?;
         let node = disk.add(Node::File(FileNode::default()));
@@ -634,23 +746,24 @@ impl Dir for SimDir {
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        let node = *disk
-            .dir(&self.path)?
-            .live
-            .get(name)
-            .ok_or_else(|| not_found(name))?;
-        disk.change()?;
-        let dir = disk.dir(&to.path)?;
-        if dir.live.contains_key(as_name) {
-            return Err(io::ErrorKind::AlreadyExists.into());
+        if !disk.has_hard_links {
+            return Err(Errno::PERM.into());
         }
-        dir.live.insert(as_name.to_owned(), node);
-        dir.pending.push(NameChange::Link(as_name.to_owned(), node));
+        disk.add_name((&self.path, name), (&to.path, as_name))
+    }
+
+    fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
+        let mut disk = self.disk.lock();
+        disk.add_name((&self.path, name), (&to.path, name))?;
+        let dir = disk.dir(&self.path)?;
+        dir.live.remove(name);
+        dir.pending.push(NameChange::Unlink(name.to_owned()));
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut disk = self.disk.lock();
+        disk.attempt(Operation::Other)?;
         disk.sync_allowed()?;
         let dir = disk.dir(&self.path)?;
         dir.durable = dir.live.clone();
@@ -699,6 +812,7 @@ impl DirFile for SimFile {
         if disk.fuse == Some(0) {
             return Err(power_is_off());
         }
+        disk.attempt(Operation::Read)?;
         let file = disk.file(self.node, self.generation)?;
         let at = (at as usize).min(file.live.len());
         let count = buf.len().min(file.live.len() - at);
@@ -727,12 +841,9 @@ impl DirFile for SimFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self
-            .disk
-            .lock()
-            .file(self.node, self.generation)?
-            .live
-            .len() as u64)
+        let mut disk = self.disk.lock();
+        disk.attempt(Operation::Other)?;
+        Ok(disk.file(self.node, self.generation)?.live.len() as u64)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -747,6 +858,7 @@ impl DirFile for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut disk = self.disk.lock();
         disk.file(self.node, self.generation)?;
+        disk.attempt(Operation::Other)?;
         if disk.has_failing_suffix(self.node) {
             disk.failing_suffix = None;
             disk.failing_syncs += 1;

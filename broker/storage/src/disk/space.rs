@@ -126,6 +126,12 @@ impl SpaceGauge {
         (exhausted.load(Ordering::Relaxed)).saturating_sub(self.used())
     }
 
+    /// Returns how many bytes can be written before the disk is [short of space](SpaceLevel::Low).
+    pub fn ample_room(&self) -> u64 {
+        let [.., low] = &self.limits;
+        (low.load(Ordering::Relaxed)).saturating_sub(self.used())
+    }
+
     /// Returns whether `bytes` can be written without touching the reserve.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.level_after(bytes) < SpaceLevel::Full

@@ -158,7 +158,7 @@ impl<D: Dir> Unsynced<D> {
         Dirty { files, ..*taken }
     }
 
-    /// Ends the flush in progress. If it failed, the caller must call `put_back` first.
+    /// Ends the flush in progress, which has succeeded.
     pub(crate) fn finish(&mut self) {
         self.taken = None;
     }
@@ -174,7 +174,7 @@ impl<D: Dir> Unsynced<D> {
 
     /// Makes the next flush also sync the files and directory entries that were handed to the flush
     /// in progress.
-    pub(crate) fn put_back(&mut self) {
+    fn put_back(&mut self) {
         if let Some(taken) = &mut self.taken {
             let taken = std::mem::take(taken);
             self.next.files.extend(taken.files);

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use super::MAX_COMMITS;
 use super::format::{HEADER_AT, HEADER_BYTES, Header, Layout};
-use super::{MAX_COMMITS, permanent};
 use crate::checkpoint::write_atomically;
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::ignore_missing;
@@ -83,8 +83,8 @@ impl<D: Dir> Files<D> {
     }
 
     fn write(&self, header: &Header, file: &D::File, at: u64) -> io::Result<()> {
-        let written = file.write_at(&header.encode(self.meta.directory_id), at);
-        written.and_then(|()| file.sync_data()).map_err(permanent)
+        file.write_at(&header.encode(self.meta.directory_id), at)?;
+        file.sync_data()
     }
 
     /// Returns why the ring file is not the one that `header` describes. Reads no frames.
@@ -117,13 +117,15 @@ impl<D: Dir> Files<D> {
 
     /// Creates an empty ring whose first frame will be at `tail`. Returns the handles for commits.
     pub(super) fn create(&mut self, layout: Layout, tail: u64) -> io::Result<Vec<D::File>> {
-        let files = [self.dir.create_file(JOURNAL)?, self.open_header_file()?];
+        // The logs can do without a ring, so filling it does not wait for space.
+        let ring = self.dir.without_space_wait().create_file(JOURNAL)?;
+        let files = [self.dir.open(JOURNAL)?, self.open_header_file()?];
         let handles = (0..MAX_COMMITS).map(|_| self.dir.open(JOURNAL));
         let handles = handles.collect::<io::Result<Vec<_>>>()?;
         // Keep the descriptors open, so that a commit works without free ones, and on a deleted file.
         files.iter().chain(&handles).for_each(DirFile::retire);
         // With `fallocate`, each block's first sync would also write the file system's metadata.
-        let (ring, zeros) = (&files[0], vec![0; FILL_STEP]);
+        let zeros = vec![0; FILL_STEP];
         for at in (0..layout.file_bytes()).step_by(FILL_STEP) {
             let bytes = FILL_STEP.min((layout.file_bytes() - at) as usize);
             ring.write_at(&zeros[..bytes], at)?;
@@ -131,7 +133,7 @@ impl<D: Dir> Files<D> {
         }
         // Large writes are cached in large pages, which small writes would dirty as a whole.
         ring.evict();
-        ring.write_at(layout.label().as_bytes(), 0)?;
+        files[0].write_at(layout.label().as_bytes(), 0)?;
         self.dir.sync()?;
         self.open = Some(files);
         self.update(|header| (header.layout, header.tail, header.durable) = (layout, tail, tail))?;

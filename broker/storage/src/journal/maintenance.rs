@@ -12,7 +12,7 @@ use super::files::Files;
 use super::format::{BLOCK, Layout};
 use crate::disk::dir::{Dir, DirFile};
 use crate::disk::space::SpaceLevel;
-use crate::error::StorageFailure;
+use crate::error::{StorageFailure, is_out_of_space};
 use crate::parallel::in_parallel;
 
 /// The longest time between reclaims.
@@ -121,7 +121,7 @@ impl<D: Dir> Journal<D> {
     /// Does the next background task that is due. Blocks.
     ///
     /// # Errors
-    /// If the disk fails. Unless the error is transient, the directory is then offline.
+    /// If the disk fails. The directory is then offline.
     pub fn maintain(&self, now: Now, options: &JournalOptions) -> Result<(), StorageFailure> {
         let Some(task) = self.due(now) else {
             return Ok(());
@@ -274,8 +274,7 @@ impl<D: Dir> Journal<D> {
 }
 
 fn is_out_of_room(error: &io::Error) -> bool {
-    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+    is_out_of_space(error) || error.kind() == io::ErrorKind::FileTooLarge
 }
 
 #[cfg(test)]

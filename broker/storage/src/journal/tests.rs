@@ -286,10 +286,9 @@ fn few_descriptors_do_not_stop_writes() {
     node.disk.run_out_of_descriptors();
     node.run(&[Flush, FinishReclaim, Small]);
     assert!(!node.log().needs_direct_flush());
-    node.try_run(&[Stop]).unwrap_err();
     node.run(&[Flush, Small, Flush]);
     node.disk.clear_faults();
-    node.run(&[Start, Small, Flush, PowerCut, Open]);
+    node.run(&[PowerCut, Open]);
 }
 
 #[test]

@@ -253,7 +253,7 @@ impl<D: Dir> Log<D> {
     /// Consecutive batches that fit into the active segment are written with a single call.
     pub(super) fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
-        written.map_err(|cause| self.fail_unless_transient("append", cause))
+        written.map_err(|cause| self.fail("append", cause))
     }
 
     fn try_write_run(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -3,7 +3,6 @@
 //! Invariant: the leader epochs below a recovery point are durable before that point is returned.
 //! Nothing here adds to what the next flush must sync.
 
-use std::io;
 use std::time::Duration;
 
 use kuorum_protocol::crc::crc32c;
@@ -14,7 +13,7 @@ use super::{Log, RecoveryPoint};
 use crate::checkpoint::epochs_file::EPOCHS;
 use crate::checkpoint::write_atomically;
 use crate::disk::dir::Dir;
-use crate::error::{LogError, is_transient};
+use crate::error::LogError;
 use crate::segment::{SNAPSHOT, file_name};
 
 const WRITE_EPOCHS: &str = "write the leader epoch checkpoint";
@@ -31,16 +30,11 @@ impl<D: Dir> Log<D> {
     /// `Storage`.
     pub fn begin_writing_epochs(&mut self) -> Result<(), LogError> {
         self.finish_jobs()?;
-        let Some((text, stale_from)) = self.epochs.begin_write(self.flushed.end) else {
+        let Some(text) = self.epochs.begin_write(self.flushed.end) else {
             return Ok(());
         };
-        self.defer(WRITE_EPOCHS, move |dir| {
-            let written = unless_transient(write_atomically(dir, EPOCHS, text.as_bytes()))?;
-            Ok(move |log: &mut Self| {
-                if written.is_none() {
-                    log.epochs.mark_stale(stale_from);
-                }
-            })
+        self.defer_cleanup(WRITE_EPOCHS, move |dir| {
+            write_atomically(dir, EPOCHS, text.as_bytes())
         });
         Ok(())
     }
@@ -53,9 +47,9 @@ impl<D: Dir> Log<D> {
     pub fn begin_checkpoint(&mut self) -> Result<RecoveryPoint, LogError> {
         self.finish_jobs()?;
         let written = self.epochs.write_below(&self.dir, self.flushed.end);
-        written.map_err(|cause| self.fail_unless_transient(WRITE_EPOCHS, cause))?;
+        written.map_err(|cause| self.fail(WRITE_EPOCHS, cause))?;
         let written = self.segments.active_mut().write_hints();
-        written.map_err(|cause| self.fail_unless_transient("write the indexes", cause))?;
+        written.map_err(|cause| self.fail("write the indexes", cause))?;
         Ok(self.flushed_point())
     }
 
@@ -84,16 +78,9 @@ impl<D: Dir> Log<D> {
             return Ok(());
         };
         let bases: Vec<Offset> = self.segments.iter().map(|segment| segment.base).collect();
-        self.defer(WRITE_SNAPSHOT, move |dir| {
-            let written = write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)
-                .and_then(|()| remove_old_snapshots(dir, &bases, end));
-            // The state can be rebuilt from the batches, so a snapshot may be left out.
-            let written = unless_transient(written)?;
-            Ok(move |log: &mut Self| {
-                if written.is_none() {
-                    log.producers.snapshot_failed(end);
-                }
-            })
+        self.defer_cleanup(WRITE_SNAPSHOT, move |dir| {
+            write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)?;
+            remove_old_snapshots(dir, &bases, end)
         });
         Ok(())
     }
@@ -114,14 +101,6 @@ impl<D: Dir> Log<D> {
 fn next_slot(now: Monotonic, interval: Duration, phase: u32) -> Monotonic {
     let elapsed = (now.0.as_millis() + u128::from(phase)) % interval.as_millis().max(1);
     Monotonic(now.0 + interval.saturating_sub(Duration::from_millis(elapsed as u64)))
-}
-
-/// Turns a transient error into `None`, so that it does not fail the log.
-fn unless_transient<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(cause) if is_transient(&cause) => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 #[cfg(test)]

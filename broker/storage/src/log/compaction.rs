@@ -13,7 +13,7 @@ use crate::compaction::plan::{Candidate, DirtyBytes, Plan, plan};
 use crate::compaction::transactions::TransactionOutcomes;
 use crate::compaction::{Compacted, Compaction, HorizonScan, Rewriting, Source, discard};
 use crate::disk::dir::{Dir, DirFile};
-use crate::error::LogError;
+use crate::error::{LogError, ignore_missing};
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::horizon::Horizon;
 use crate::segment::list::{remove_files, remove_if_present};
@@ -94,8 +94,7 @@ impl<D: Dir> Log<D> {
         if is_due {
             let base = active.next;
             self.wall = now;
-            self.roll(base)
-                .map_err(|cause| self.fail_unless_transient("roll", cause))?;
+            self.roll(base).map_err(|cause| self.fail("roll", cause))?;
         }
         Ok(is_due)
     }
@@ -250,12 +249,14 @@ impl<D: Dir> Log<D> {
 }
 
 /// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens them.
-/// It also replaces the later segments at `others`.
+/// It also replaces the later segments at `others`. `kept` is the base offset of a replaced segment
+/// whose log file stays, with its new name.
 pub(super) fn swap_files<D: Dir>(
     dir: &D,
     segment: Segment<D>,
     suffix: &str,
     others: &[Offset],
+    kept: Option<(Offset, &str)>,
 ) -> io::Result<Segment<D>> {
     let base = segment.base;
     let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
@@ -265,13 +266,16 @@ pub(super) fn swap_files<D: Dir>(
     remove_if_present(dir, base, &[INDEX, TIME_INDEX])?;
     dir.sync()?;
     let mut from = suffix;
-    if !others.is_empty() {
-        // The new segment replaces several old ones. First rename it to the `.swap`
+    if !others.is_empty() || kept.is_some() {
+        // The replacement takes several steps. First rename the new segment to the `.swap`
         // suffix, so that recovery completes the replacement after a crash. Then remove the old
         // segments in `others` before giving it its final name, or two segments would hold the
         // same offsets.
         dir.rename(&name(LOG, suffix), &name(LOG, SWAP))?;
         dir.sync()?;
+        if let Some((old, kept_as)) = kept {
+            ignore_missing(dir.rename(&file_name(old, LOG), kept_as))?;
+        }
         for other in others {
             remove_files(dir, *other)?;
         }
@@ -292,7 +296,7 @@ impl<D: Dir> Compacted<D> {
     /// Durably replaces the sources' files with this segment's, and reopens those.
     fn swap(self, dir: &D, aborted: &mut AbortedIndex<D>) -> io::Result<Segment<D>> {
         self.forget_markers(dir, aborted)?;
-        swap_files(dir, self.segment, CLEANED, &self.bases[1..])
+        swap_files(dir, self.segment, CLEANED, &self.bases[1..], None)
     }
 
     /// Deletes the removed transaction markers from the aborted transaction index, because a

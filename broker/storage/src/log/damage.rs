@@ -3,7 +3,8 @@
 //! Whoever meets bad bytes only *suspects* an offset. A *survey* of its segment then finds the
 //! exact ranges, which [`repair`](super::repair) fetches from other replicas.
 //!
-//! Invariant: a damaged log is not compacted, and retention stops at the damage unless the disk is full.
+//! Invariant: a damaged log is not compacted. Retention stops at the damage, unless that is an
+//! unreadable block or the disk is full.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -18,13 +19,13 @@ use super::read_plan::PlannedSegment;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::compaction::Source;
 use crate::disk::dir::{Dir, DirFile};
-use crate::error::{LogError, ReadError};
+use crate::error::{LogError, ReadError, is_removed};
 use crate::recovery::{segment_of, write_epoch};
 use crate::segment::aborted_index::IndexExtent;
 use crate::segment::holes::{Hole, visit_all, visit_valid};
 use crate::segment::scan::Scan;
 use crate::segment::times::time_of;
-use crate::segment::{LOG, Segment, SegmentError, file_name};
+use crate::segment::{LOG, SUSPECT, Segment, SegmentError, file_name};
 
 /// The most offsets that wait for a survey. Further damage is found again afterwards.
 pub(super) const MAX_SUSPECTS: usize = 32;
@@ -187,6 +188,17 @@ impl<D: Dir> Log<D> {
         ranges
     }
 
+    /// Returns the first damage that retention must leave to a repair. An unreadable block may be
+    /// retried for minutes, which retention does not wait for.
+    pub(super) fn retention_limit(&self) -> Option<Offset> {
+        let is_unreadable = |offset: &Offset| {
+            let segment = self.segments.from(*offset).first();
+            segment.is_some_and(|segment| segment.log.has_failed_reads())
+        };
+        let mut starts = self.damaged_ranges().into_iter().map(|range| range.start);
+        starts.find(|offset| !is_unreadable(offset))
+    }
+
     pub(super) fn damaged_segments(&self) -> impl Iterator<Item = &Segment<D>> {
         let segments = self.segments.iter().take_while(|_| self.may_have_holes);
         segments.filter(|segment| segment.is_damaged())
@@ -317,7 +329,7 @@ impl<D: Dir> Log<D> {
         let reopened = segment.reopen_lost_files(&self.dir);
         let source = Source::of(segment);
         let max_timestamp = segment.max_timestamp.map(|(time, _)| time);
-        reopened.map_err(|cause| self.fail_unless_transient(SURVEY, cause))?;
+        reopened.map_err(|cause| self.fail(SURVEY, cause))?;
         self.close_segment(source.base)?;
         if source.next == source.base {
             self.suspects.get_mut().remove(&offset);
@@ -344,7 +356,7 @@ impl<D: Dir> Log<D> {
         } else {
             Ok(())
         };
-        Ok(closed.map_err(|cause| self.fail_unless_transient("roll", cause))?)
+        Ok(closed.map_err(|cause| self.fail("roll", cause))?)
     }
 
     /// Records a survey's findings, unless the log has changed meanwhile.
@@ -355,15 +367,21 @@ impl<D: Dir> Log<D> {
     ) -> Result<(), LogError> {
         self.finish_jobs()?;
         let Source { base, next, .. } = survey.source;
-        if !self.is_unchanged(survey.history, base) {
+        // The next survey reopens a file that was removed meanwhile.
+        if !self.is_unchanged(survey.history, base) || found.as_ref().is_err_and(is_removed) {
             return Ok(());
         }
-        let found = found.map_err(|cause| self.fail_unless_transient(SURVEY, cause))?;
+        let found = found.map_err(|cause| self.fail(SURVEY, cause))?;
         self.may_have_holes = true;
         let segment = self.segments.holding_mut(base);
         segment.holes = found.holes;
         segment.needs_rewrite |= found.needs_rewrite;
         segment.may_be_stale |= found.has_other_size && base < self.cleaned;
+        if segment.log.has_failed_reads() && !segment.is_damaged() {
+            tracing::info!(dir = self.dir.path(), %base, "a segment can be read again");
+            // A mark that is left only causes a rewrite after a restart.
+            let _ = self.dir.remove(&file_name(base, SUSPECT));
+        }
         let file = Arc::clone(&segment.log);
         for offset in found.wrong_epochs {
             if let Ok(Some((_, batch))) = self.find(offset)

@@ -10,7 +10,7 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
 use crate::disk::dir::{Dir, DirFile};
-use crate::error::{LogError, ignore_missing, is_transient};
+use crate::error::{LogError, ignore_missing, is_out_of_space};
 use crate::segment::{LOG, file_name, parse_name};
 
 const DELETED: &str = ".deleted";
@@ -41,8 +41,9 @@ fn deleted_name(base: Offset) -> String {
 
 /// Gives a segment's log file its deleted name, if the disk has room for that.
 pub(crate) fn keep<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
+    let dir = dir.without_space_wait();
     match dir.rename(&file_name(base, LOG), &deleted_name(base)) {
-        Err(cause) if cause.kind() == io::ErrorKind::StorageFull => Ok(()),
+        Err(cause) if is_out_of_space(&cause) => Ok(()),
         renamed => ignore_missing(renamed),
     }
 }
@@ -50,7 +51,8 @@ pub(crate) fn keep<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
 /// Gives a segment's log file its deleted name in addition to its own. The caller must go on without
 /// hard links, so a failure is only logged.
 pub(super) fn keep_linked<D: Dir>(dir: &D, base: Offset) {
-    if let Err(cause) = dir.link(&file_name(base, LOG), dir, &deleted_name(base)) {
+    let to = dir.without_space_wait();
+    if let Err(cause) = dir.link(&file_name(base, LOG), &to, &deleted_name(base)) {
         tracing::debug!(dir = dir.path(), %cause, "a replaced segment is not kept");
     }
 }
@@ -75,10 +77,7 @@ impl<D: Dir> Log<D> {
             DeletedFiles::None => {}
             DeletedFiles::Since(oldest) if !is_short && !is_due(oldest) => {}
             _ => self.defer("remove deleted segments", move |dir| {
-                let left = match purge(dir, now, is_short, is_due) {
-                    Err(cause) if is_transient(&cause) => DeletedFiles::Unknown,
-                    left => left?,
-                };
+                let left = purge(dir, now, is_short, is_due)?;
                 Ok(move |log: &mut Self| log.deleted = left)
             }),
         }

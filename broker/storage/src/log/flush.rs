@@ -9,7 +9,7 @@ use kuorum_protocol::Offset;
 
 use super::Log;
 use crate::disk::dir::Dir;
-use crate::error::{LogError, is_transient};
+use crate::error::LogError;
 use crate::flush::FlushJob;
 
 /// A log is flushed after this many bytes even if no request waits for it. Otherwise the kernel
@@ -76,11 +76,9 @@ impl<D: Dir> Log<D> {
             true => job.upto.max(self.flushed.end),
             false => self.flushed.end,
         };
-        match result.and_then(|()| self.epochs.flushed(&self.dir, covered)) {
-            Ok(()) => self.flushed.set(covered),
-            Err(cause) if is_transient(&cause) => self.unsynced.put_back(),
-            Err(cause) => return Err(self.fail("flush", cause).into()),
-        }
+        let flushed = result.and_then(|()| self.epochs.flushed(&self.dir, covered));
+        flushed.map_err(|cause| self.fail("flush", cause))?;
+        self.flushed.set(covered);
         self.unsynced.finish();
         // Later records may have been waiting in the journal for this flush.
         self.journal_committed()

@@ -12,7 +12,7 @@ use kuorum_protocol::{Offset, TopicId};
 use super::Log;
 use crate::disk::dir::Dir;
 use crate::disk::space::SpaceLevel;
-use crate::error::{LogError, is_transient};
+use crate::error::LogError;
 use crate::journal::{ALL_SEGMENTS, Journal};
 
 /// A log with more unflushed bytes than this syncs its own file, which is then cheaper than writing
@@ -105,12 +105,9 @@ impl<D: Dir> Log<D> {
             }
         }
         if covered > self.flushed.end {
-            match self.epochs.flushed(&self.dir, covered) {
-                Ok(()) => self.flushed.set(covered),
-                // The next commit or flush covers these records too.
-                Err(cause) if is_transient(&cause) => {}
-                Err(cause) => return Err(self.fail("flush", cause).into()),
-            }
+            let written = self.epochs.flushed(&self.dir, covered);
+            written.map_err(|cause| self.fail("flush", cause))?;
+            self.flushed.set(covered);
             if !self.needs_direct_flush() {
                 self.unsynced.bytes = 0;
             }

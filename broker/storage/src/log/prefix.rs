@@ -1,19 +1,23 @@
 //! Extends a log backwards with earlier batches, which are first collected in a log of their own.
 //!
 //! Invariant: the log start is lowered last. Recovery deletes the files below it, so a crash leaves
-//! the log with all of the earlier batches or none.
+//! the log with all of the earlier batches or none. An error in the prefix's files fails only the
+//! prefix.
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
 use super::{CheckpointedState, Log};
+use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
-use crate::error::{AppendError, LogError, ignore_missing};
+use crate::disk::health::DirHealth;
+use crate::error::{AppendError, LogError, StorageFailure, ignore_missing};
 use crate::segment::aborted_index::AbortedIndex;
-use crate::segment::parse_name;
+use crate::segment::{Segment, parse_name};
 
 /// The batches that precede a log. Its directory must be on that log's file system.
 #[derive(Debug)]
@@ -33,7 +37,8 @@ impl<D: Dir> Prefix<D> {
         offsets: Range<Offset>,
         now: Now,
     ) -> Result<Self, LogError> {
-        let (mut log, _) = Log::open(dir, config, CheckpointedState::default(), now)?;
+        let (dir, health) = (dir.without_space_wait(), Arc::new(DirHealth::of_copy()));
+        let (mut log, _) = Log::open_in(dir, config, CheckpointedState::default(), now, health)?;
         let fits = log.start_offset() <= offsets.start
             && (offsets.start..=offsets.end).contains(&log.end_offset())
             && log.damaged_at().is_none();
@@ -47,10 +52,6 @@ impl<D: Dir> Prefix<D> {
     /// Returns the offset of the next batch that is needed.
     pub fn end_offset(&self) -> Offset {
         self.log.end_offset()
-    }
-
-    pub fn size_bytes(&self) -> u64 {
-        self.log.size_bytes()
     }
 
     /// Appends those of the archived `records` that are needed.
@@ -76,6 +77,13 @@ impl<D: Dir> Prefix<D> {
     }
 }
 
+/// A prefix whose files are in the log's directory.
+struct Moved<D: Dir> {
+    segments: Vec<Segment<D>>,
+    aborted: AbortedIndex<D>,
+    epochs: LeaderEpochs,
+}
+
 impl<D: Dir> Log<D> {
     /// Returns the offset at which a [`Prefix`] of this log must end.
     pub fn first_segment_offset(&self) -> Offset {
@@ -87,7 +95,7 @@ impl<D: Dir> Log<D> {
     /// `false` if the prefix does not lead from `start` to that segment.
     ///
     /// # Errors
-    /// `Storage`.
+    /// `Storage`. Unless the log then has a [failure](Self::failure), it is unchanged.
     pub fn prepend(&mut self, mut prefix: Prefix<D>, start: Offset) -> Result<bool, LogError> {
         self.finish_jobs()?;
         let until = self.first_segment_offset();
@@ -96,20 +104,23 @@ impl<D: Dir> Log<D> {
             && self.aborted.bases().iter().all(|base| *base >= until);
         if fits {
             prefix.seal()?;
-            let linked = self.link_prefix(prefix.log, start, until);
-            linked.map_err(|cause| self.fail("prepend", cause))?;
+            let moved = self.move_prefix(prefix.log, until);
+            let moved = moved.map_err(|cause| self.abandon_prefix(until, cause))?;
+            let installed = self.install_prefix(moved, start, until);
+            installed.map_err(|cause| self.fail("prepend", cause))?;
         }
         Ok(fits)
     }
 
-    fn link_prefix(&mut self, mut prefix: Self, start: Offset, until: Offset) -> io::Result<()> {
+    /// Moves the files of `prefix` into the log's directory, where they count for nothing yet. This
+    /// needs no hard links, which some file systems lack.
+    fn move_prefix(&self, mut prefix: Self, until: Offset) -> io::Result<Moved<D>> {
         for entry in prefix.dir.list()? {
             if parse_name(&entry.name).is_some_and(|(base, _)| base < until) {
                 ignore_missing(self.dir.remove(&entry.name))?;
-                prefix.dir.link(&entry.name, &self.dir, &entry.name)?;
+                prefix.dir.move_to(&entry.name, &self.dir)?;
             }
         }
-        self.dir.sync()?;
         let mut segments = Vec::new();
         for segment in prefix.segments.replace(0, prefix.segments.len(), []) {
             if segment.base < until {
@@ -120,12 +131,33 @@ impl<D: Dir> Log<D> {
         let files = (prefix.aborted.bases().into_iter())
             .zip(entries.iter().map(|entries| entries.to_vec()));
         let aborted = AbortedIndex::open(&self.dir, files, self.aborted.has_checksums)?;
-        self.epochs.merge(prefix.epochs.known());
+        Ok(Moved {
+            segments,
+            aborted,
+            epochs: prefix.epochs.known().clone(),
+        })
+    }
+
+    /// Removes the files that [`Self::move_prefix`] has moved before it failed.
+    #[cfg_attr(feature = "mutations", without(RefillFailsLog => self.fail("prepend", cause)))]
+    fn abandon_prefix(&self, until: Offset, cause: io::Error) -> StorageFailure {
+        for entry in self.dir.list().unwrap_or_default() {
+            if parse_name(&entry.name).is_some_and(|(base, _)| base < until) {
+                // The next attempt, or recovery, removes a file that is left.
+                let _ = self.dir.remove(&entry.name);
+            }
+        }
+        StorageFailure::new(self.dir.path(), "move the downloaded segments", cause)
+    }
+
+    fn install_prefix(&mut self, moved: Moved<D>, start: Offset, until: Offset) -> io::Result<()> {
+        self.dir.sync()?;
+        self.epochs.merge(&moved.epochs);
         self.epochs.write(&self.dir)?;
         self.start.settle(&self.dir, start, false)?;
         self.epochs.truncate_from_start(start);
-        self.segments.replace(0, 0, segments);
-        self.aborted.replace_below(until, aborted);
+        self.segments.replace(0, 0, moved.segments);
+        self.aborted.replace_below(until, moved.aborted);
         // The newest snapshot does not list the new transaction indexes.
         self.producers.require_snapshot();
         Ok(())

@@ -15,6 +15,7 @@ use crate::checkpoint::write_atomically;
 use crate::compaction::Source;
 use crate::disk::dir::{Dir, DirFile};
 use crate::disk::rewrite::rewrite;
+use crate::error::ignore_missing;
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::{BadSnapshot, ProducerStates};
 use crate::recovery::newer;
@@ -138,13 +139,6 @@ impl Producers {
         }
         self.note_snapshot(end);
         Some(self.states.encode(&aborted.bases(), &aborted.checksums()))
-    }
-
-    /// Notes that the snapshot from [`Self::begin_snapshot`] was not written, so that it is retried.
-    pub(super) fn snapshot_failed(&mut self, end: Offset) {
-        if self.snapshot_at == Some(end) {
-            self.require_snapshot();
-        }
     }
 
     /// Requires a new snapshot, unless the loaded one has the current checksums.
@@ -294,7 +288,8 @@ pub(super) fn keep_snapshot<D: Dir>(
     let from = producers.snapshot_at.unwrap_or(Offset(i64::MIN));
     for segment in below.iter().filter(|segment| segment.next > from) {
         let scan = Scan::new(&*segment.log, 0, segment.size);
-        apply_batches(scan, from..first, now, &mut producers.states)?;
+        // A segment whose file is gone is about to be deleted, and must not fail the log.
+        ignore_missing(apply_batches(scan, from..first, now, &mut producers.states).map(drop))?;
     }
     // The snapshot lists no aborted transaction index files, since all those below `first` are
     // about to be deleted.

@@ -11,7 +11,7 @@ use super::Log;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::Dir;
 use crate::disk::file_range::FileRange;
-use crate::error::{ReadError, StorageFailure, is_removed};
+use crate::error::{ReadError, is_removed};
 use crate::log::read_plan::{PlannedSegment, ReadPlan, UnvalidatedRead};
 use crate::segment::SegmentError;
 use crate::segment::extent::{FoundRecords, Wanted};
@@ -184,11 +184,7 @@ impl<D: Dir> Log<D> {
             SegmentError::Corrupt(offset) => offset,
             // The log still has the segment, so something else has deleted or replaced its file.
             SegmentError::Io(cause) if is_removed(&cause) => from,
-            SegmentError::Io(cause) => {
-                let failure = StorageFailure::new(self.dir.path(), what, cause);
-                self.health.fail(&failure);
-                return failure.into();
-            }
+            SegmentError::Io(cause) => return self.fail(what, cause).into(),
         };
         self.suspect(offset);
         ReadError::Corrupt { offset }

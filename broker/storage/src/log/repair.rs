@@ -3,7 +3,7 @@
 //! [`step`] blocks on the disk and awaits only the other replicas, which reply with [`answer`].
 //!
 //! Invariant: a repair never moves the log's start or end. A range is given up only after every
-//! other replica has answered that it lacks it.
+//! other replica has answered that it lacks it, and none is still retrying a failed read of it.
 
 mod deletions;
 mod epochs;
@@ -11,12 +11,13 @@ mod peer;
 mod rewrite;
 #[cfg(test)]
 mod tests;
+mod unreadable;
 
 use std::io;
 use std::ops::Range;
 
 use kuorum_protocol::record::{batches, is_filler};
-use kuorum_protocol::{BrokerId, Offset};
+use kuorum_protocol::{BrokerId, Monotonic, Offset};
 use thiserror::Error;
 
 use super::Log;
@@ -24,9 +25,11 @@ use crate::disk::dir::{Dir, DirFile};
 use crate::error::{LogError, ReadError};
 use crate::segment::{DAMAGED, LOG, SUSPECT, file_name, parse_name};
 use deletions::Deletions;
-use peer::{Holdings, Peer};
+use peer::{Holdings, Offsets, Peer};
 pub use peer::{Request, Response, answer};
 use rewrite::{Plan, Rewrite};
+use unreadable::Reads;
+pub(super) use unreadable::Retries;
 
 /// A log behind its lock.
 pub trait Replica {
@@ -51,6 +54,9 @@ pub struct Progress {
     pub high_watermark: Offset,
     /// The offset up to which this replica may give up a range that every replica lacks.
     pub may_give_up_to: Offset,
+    /// Whether the partition has other replicas, running or not.
+    pub is_replicated: bool,
+    pub now: Monotonic,
 }
 
 /// What one [`step`] did.
@@ -79,6 +85,11 @@ pub enum RepairError {
     NoResponse(BrokerId),
     #[error("no other replica can supply the records yet")]
     NoSource,
+    #[error(
+        "a disk cannot read the only copy of the records; they are given up if that lasts for ten \
+         minutes"
+    )]
+    Unreadable,
     #[error("a log changed during the repair")]
     Changed,
     #[error("the replica is offline")]
@@ -120,9 +131,14 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
         return Err(RepairError::NoSource);
     }
     run_jobs(replica)?;
-    if let Some(survey) = locked(replica, Log::plan_survey)?? {
-        let found = survey.run();
-        locked(replica, |log| log.finish_survey(&survey, found))??;
+    if survey(replica)? {
+        return Ok(Repaired::Surveyed);
+    }
+    let missing = locked(replica, |log| log.missing())?;
+    if unreadable::read_again(replica)?
+        && survey(replica)?
+        && locked(replica, |log| log.missing())? != missing
+    {
         return Ok(Repaired::Surveyed);
     }
     if locked(replica, |log| !log.unknown_epochs().is_empty())? {
@@ -143,7 +159,8 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
         })?;
     }
     for plan in &plans {
-        if plan.has_local_work()? {
+        // The copy would replace the bytes that cannot be read yet.
+        if plan.reads != Reads::Retried && plan.has_local_work()? {
             Rewrite::new(replica, plan, plan.source.base)?.install()?;
             return Ok(Repaired::Locally);
         }
@@ -152,11 +169,36 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
     let mut failure = RepairError::NoSource;
     for plan in &plans {
         match repair_segment(replica, plan, &answered, silent.is_none()).await {
-            Err(error @ (RepairError::NoSource | RepairError::NoResponse(_))) => failure = error,
+            Err(
+                error @ (RepairError::NoSource
+                | RepairError::NoResponse(_)
+                | RepairError::Unreadable),
+            ) => failure = error,
             result => return result,
         }
     }
     Err(silent.unwrap_or(failure))
+}
+
+/// Surveys the first suspected segment. Returns whether there was one.
+fn survey(replica: &impl Replica) -> Result<bool> {
+    let Some(survey) = locked(replica, Log::plan_survey)?? else {
+        return Ok(false);
+    };
+    let found = survey.run();
+    locked(replica, |log| log.finish_survey(&survey, found))??;
+    Ok(true)
+}
+
+/// Whether the `peers` together have all of `range`.
+fn have_all<P: Peers>(peers: &[Peer<'_, P>], range: &Range<Offset>) -> bool {
+    let parts = peers.iter().flat_map(|peer| peer.holdings.parts_of(range));
+    let (mut parts, mut held) = (Vec::from_iter(parts), Offsets::default());
+    parts.sort_by_key(|part| part.start);
+    for part in parts {
+        held.push(part);
+    }
+    held.covers(range)
 }
 
 /// Returns the replicas that answer, and the error of one that does not.
@@ -192,8 +234,14 @@ async fn repair_segment<R: Replica, P: Peers>(
         }
         missing = Vec::from([whole]);
     }
+    if plan.reads == Reads::Retried && !missing.iter().all(|range| have_all(peers, range)) {
+        return Err(RepairError::Unreadable);
+    }
     let is_held = |range: &Range<Offset>| peers.iter().any(|it| it.holdings.has_any(range));
     let lost = missing.iter().find(|range| all_answered && !is_held(range));
+    if lost.is_some_and(|range| peers.iter().any(|peer| peer.holdings.retries_any(range))) {
+        return Err(RepairError::Unreadable);
+    }
     if let Some(range) = lost
         && may_give_up(replica, range)?
     {

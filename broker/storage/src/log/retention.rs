@@ -211,7 +211,7 @@ impl<D: Dir> Log<D> {
         let expiration = self.config.producer_id_expiration_ms;
         self.producers.states.expire(now.wall, expiration);
         self.roll_expired(now)
-            .map_err(|cause| self.fail_unless_transient("roll", cause))?;
+            .map_err(|cause| self.fail("roll", cause))?;
         let expired = self.expired(now, high_watermark);
         let (count, start) = expired.map_or((0, self.start.at), |(count, deletion)| {
             (count, self.start.at.max(deletion.end))
@@ -222,9 +222,9 @@ impl<D: Dir> Log<D> {
 
     /// Returns how many closed segments are past retention, and what they hold. Changes nothing.
     pub fn expired(&self, now: Now, high_watermark: Offset) -> Option<(usize, Deletion)> {
-        // A damaged segment's age is uncertain, so it waits for its repair. On a full disk the repair
-        // may wait for space, and the segment counts as no older than its last write instead.
-        let damaged_at = self.damaged_at().filter(|_| !self.is_disk_full());
+        // A damaged segment's age is uncertain, so it waits for its repair. If that may take long,
+        // as on a full disk, the segment counts as no older than its last write instead.
+        let damaged_at = self.retention_limit().filter(|_| !self.is_disk_full());
         let newest = |segment: &Segment<D>| match segment.is_damaged() {
             true => segment.newest().max(Some(segment.written())),
             false => segment.confirmed_newest(),

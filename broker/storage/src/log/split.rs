@@ -164,7 +164,7 @@ impl<D: Dir> Log<D> {
         let start = tail.segment.base;
         let head = self.segments.holding_mut(tail.source_base);
         shorten_indexes(head, Boundary::new(start, tail.position))?;
-        let segment = swap_files(&self.dir, tail.segment, CLEANED, &[])?;
+        let segment = swap_files(&self.dir, tail.segment, CLEANED, &[], None)?;
         // There is no room for the copy that would protect responses in flight.
         head.protected = 0;
         let truncated = head.truncate(&self.dir, start);

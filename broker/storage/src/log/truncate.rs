@@ -112,6 +112,7 @@ impl<D: Dir> Log<D> {
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
         let synced = released.and_then(|()| unflushed.try_for_each(|it| it.log.sync_data()));
         synced.map_err(|cause| self.fail("salvage records", cause))?;
+        let into = into.without_space_wait();
         let source = Source {
             dir: &self.dir,
             segments: self.segments.from(first),
@@ -121,7 +122,7 @@ impl<D: Dir> Log<D> {
             may_copy: true,
             omits_idempotent: false,
         };
-        Ok(salvage::salvage(&source, cause, into, bounds))
+        Ok(salvage::salvage(&source, cause, &into, bounds))
     }
 
     /// Like [`Self::salvage`], but copies only the batches in `offsets` that no idempotent producer

@@ -1,5 +1,7 @@
 //! Tests that damaged small files, failed syncs and delayed deletions change nothing for readers.
 
+mod passing_errors;
+
 use kuorum_protocol::record::{BatchBuilder, BatchView, Codec, TransactionEnd};
 use kuorum_protocol::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;

@@ -311,7 +311,12 @@ impl<D: Dir> Recoverer<'_, D> {
         rest: &Remainder,
         reason: &str,
     ) -> io::Result<Ending> {
-        if rest.valid_batch || expected < self.claims.flushed {
+        if segment.log.has_failed_reads() {
+            // No crash explains these bytes, so they may hold acknowledged records.
+            self.note_corruption(expected, "the end of the log cannot be read");
+            // A copy of unreadable bytes would hold only filler, so the file itself is kept.
+            segment.replace_by_copy(self.dir, Some(&file_name(expected, DAMAGED)))?;
+        } else if rest.valid_batch || expected < self.claims.flushed {
             self.quarantine_bytes(segment, expected, file_end - segment.size)?;
         }
         self.recovery.truncated_bytes += rest.used;
@@ -326,20 +331,22 @@ impl<D: Dir> Recoverer<'_, D> {
     /// damage indicate corruption only if the machine has not rebooted, because a power loss can
     /// keep later writes while losing earlier ones.
     fn note_damage(&mut self, at: Offset, valid_after: bool, reason: String) {
-        let (dir, offset) = (self.dir.path(), at.0);
-        let noted = if at < self.claims.flushed || (self.known.same_boot && valid_after) {
-            tracing::error!(dir, offset, reason, "the log is damaged");
-            &mut self.recovery.corruption
-        } else {
-            tracing::info!(
-                dir,
-                offset,
-                reason,
-                "truncated an incomplete write at the end of the log"
-            );
-            &mut self.recovery.torn
-        };
-        noted.get_or_insert(Damage { at, reason });
+        if at < self.claims.flushed || (self.known.same_boot && valid_after) {
+            return self.note_corruption(at, &reason);
+        }
+        tracing::info!(
+            dir = self.dir.path(),
+            offset = at.0,
+            reason,
+            "truncated an incomplete write at the end of the log"
+        );
+        self.recovery.torn.get_or_insert(Damage { at, reason });
+    }
+
+    fn note_corruption(&mut self, at: Offset, reason: &str) {
+        let (dir, offset, reason) = (self.dir.path(), at.0, reason.to_owned());
+        tracing::error!(dir, offset, reason, "the log is damaged");
+        (self.recovery.corruption).get_or_insert(Damage { at, reason });
     }
 
     /// Saves a copy of bytes that are about to be truncated.
@@ -354,8 +361,8 @@ impl<D: Dir> Recoverer<'_, D> {
         )
     }
 
-    /// Removes the given segments from the log, newest first. Those with a valid batch are renamed
-    /// to `.damaged` and the rest are deleted. Returns whether any had a valid batch.
+    /// Removes the given segments from the log, newest first. Those that may have a valid batch are
+    /// renamed to `.damaged`, the rest are deleted. Returns whether any had a valid batch.
     fn quarantine_segments(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {
@@ -364,7 +371,7 @@ impl<D: Dir> Recoverer<'_, D> {
             let found = remainder(&file, 0, file.len()?, Offset::ZERO)?;
             valid_batch |= found.valid_batch;
             self.recovery.truncated_bytes += found.used;
-            if found.valid_batch {
+            if found.valid_batch || file.has_failed_reads() {
                 self.dir.rename(&name, &file_name(*base, DAMAGED))?;
             }
             remove_files(self.dir, *base)?;

@@ -444,6 +444,19 @@ const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::Read
 /// Rules that the `mutation_` tests of the controllers' quorum must notice.
 const OF_QUORUM: [Mutation; 1] = [Mutation::SlowQuorumDeposes];
 
+/// Rules for errors that pass. A `mutation_` test of the storage, broker or rules crate catches each.
+const OF_PASSING_ERRORS: &[Mutation] = &[
+    Mutation::ShortageFailsDirectory,
+    Mutation::CopiesWaitForSpace,
+    Mutation::UnreadableIsGivenUpAtOnce,
+    Mutation::UnreadableFileIsDropped,
+    Mutation::FailedReadsAreWrittenBack,
+    Mutation::RefillFailsLog,
+    Mutation::RefillsFillDisk,
+    Mutation::AbsentDirectoryIsForgotten,
+    Mutation::AnyReturnedDirectoryLeads,
+];
+
 /// Rules that the `mutation_` tests of the storage crate must notice.
 const OF_JOURNAL: &[Mutation] = &[
     Mutation::JournalFramesUnordered,
@@ -614,6 +627,7 @@ fn every_rule_has_a_row() {
         .chain(OF_REPAIRS)
         .chain(OF_QUORUM)
         .chain(OF_CLOCKS)
+        .chain(OF_PASSING_ERRORS.iter().copied())
         .chain(OF_ARCHIVE_FORMATS)
         .chain(OF_JOURNAL.iter().copied())
         .chain(OF_STOCK_CLIENTS.iter().copied())

@@ -12,7 +12,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until dropped.
 pub async fn run(dir: AnyDir, quorum: Quorum, clock: Clock) {
-    let _waiting = dir.wait_when_full();
+    let _waiting = dir.wait_out_shortages();
+    dir.finish_recovery();
     loop {
         let measured = dir.clone();
         let space = tokio::task::spawn_blocking(move || measured.check_space(None)).await;

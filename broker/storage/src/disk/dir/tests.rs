@@ -97,6 +97,9 @@ fn conformance<D: Dir>(root: &D) {
     let gone = dir.link("f", &aside, "h").unwrap_err().kind();
     assert_eq!(gone, io::ErrorKind::NotFound);
     assert_eq!(aside.read_file("g").unwrap().unwrap(), b"both");
+    aside.move_to("g", &dir).unwrap();
+    assert_eq!(aside.read_file("g").unwrap(), None);
+    assert_eq!(dir.read_file("g").unwrap().unwrap(), b"both");
 
     let lock = dir.lock(".lock").unwrap().unwrap();
     assert!(dir.lock(".lock").unwrap().is_none(), "held");

@@ -3,7 +3,6 @@
 use std::os::unix::fs::FileExt;
 
 use super::*;
-use crate::error::is_transient;
 
 struct World {
     home: tempfile::TempDir,
@@ -106,8 +105,8 @@ fn a_sync_that_failed_is_told_again_and_the_file_stays_open() {
     read(&other).unwrap();
     assert!(matches!(*file.shared.state.read(), State::Open { .. }));
     for _ in 0..2 {
-        assert!(!is_transient(&file.sync().unwrap_err()));
-        assert!(!is_transient(&write(&file, "x").unwrap_err()));
+        assert!(!is_shortage(&file.sync().unwrap_err()));
+        assert!(!is_shortage(&write(&file, "x").unwrap_err()));
     }
     for _ in 0..=UNUSED_ROUNDS {
         world.files.close_unused();
@@ -146,8 +145,8 @@ fn a_file_that_was_removed_is_not_taken_for_its_successor() {
     for _ in 0..2 {
         read(&other).unwrap();
         file.sync().unwrap();
-        assert!(is_transient(&read(&file).unwrap_err()));
-        assert!(!is_transient(&write(&file, "x").unwrap_err()));
+        assert!(is_removed(&read(&file).unwrap_err()));
+        assert!(!is_removed(&write(&file, "x").unwrap_err()));
         let successor = world.create("f");
         write(&successor, "new").unwrap();
     }
@@ -159,6 +158,11 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
     let files: Vec<CachedFile> = (0..5)
         .map(|number| world.create(&number.to_string()))
         .collect();
+    // The first refusal closes the synced files, and the second the one that is written.
+    for file in &files {
+        file.sync().unwrap();
+    }
+    write(&files[0], "x").unwrap();
     let mut refusals = vec![Errno::MFILE, Errno::NFILE];
     let taken = world.files.retry_on_shortage(|| match refusals.pop() {
         Some(refusal) => Err(refusal.into()),
@@ -167,7 +171,7 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
     assert_eq!(taken.unwrap(), 0);
     let failed: io::Result<()> = world.files.retry_on_shortage(|| Err(Errno::IO.into()));
     assert!(
-        !is_transient(&failed.unwrap_err()),
+        !is_shortage(&failed.unwrap_err()),
         "a disk is not asked twice"
     );
     assert_eq!(read(&files[0]).unwrap(), "");

@@ -5,7 +5,7 @@ use kuorum_protocol::record::{BatchBuilder, Codec};
 use kuorum_protocol::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::*;
-use crate::disk::sim_dir::SimDir;
+use crate::disk::sim_dir::{PassingError, SimDir};
 use crate::producer_state::ProducerStates;
 use crate::testing::committed;
 
@@ -117,6 +117,46 @@ fn a_power_loss_at_any_step_leaves_the_whole_prefix_or_none() {
             break;
         }
     }
+}
+
+#[test]
+fn an_error_in_the_prefix_leaves_the_log_as_it_was_and_needs_no_hard_links() {
+    let (source, _) = original();
+    for first in 0.. {
+        let (disk, context) = (SimDir::new(first), format!("attempt {first}"));
+        disk.refuse_hard_links();
+        let mut log = restored(&disk);
+        let files = log.dir().list().unwrap();
+        let prefix = download(&disk, &source, SPLIT).unwrap();
+        disk.fail_attempts(PassingError::Space, first..first + 1);
+        let failure = log.prepend(prefix, Offset::ZERO).unwrap_err();
+        disk.clear_faults();
+        if log.failure().is_some() {
+            // Every file was moved, and the error is in the log's own leader epoch checkpoint.
+            let left = disk.subdirectory("prefix").list().unwrap();
+            let is_segment = |name: &str| name.ends_with(".log");
+            assert!(
+                !left.iter().any(|entry| is_segment(&entry.name)),
+                "{failure}"
+            );
+            break;
+        }
+        assert_eq!(log.dir().list().unwrap(), files, "{context}");
+        let prefix = download(&disk, &source, SPLIT).unwrap();
+        assert!(log.prepend(prefix, Offset::ZERO).unwrap(), "{context}");
+        assert_same(&log, &source, &context);
+    }
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+#[ignore = "a mutation: `make sim-mutations` runs it"]
+#[should_panic(expected = "prepend in")]
+fn mutation_of_the_failure_of_a_prefix_is_caught() {
+    kuorum_mutations::without(
+        Some(kuorum_mutations::Mutation::RefillFailsLog),
+        an_error_in_the_prefix_leaves_the_log_as_it_was_and_needs_no_hard_links,
+    );
 }
 
 #[test]

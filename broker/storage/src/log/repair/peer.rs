@@ -8,6 +8,7 @@ use kuorum_protocol::record::{BatchView, EndMarker, batches, for_each_record, is
 use kuorum_protocol::{BrokerId, Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
+use super::unreadable::Reads;
 use super::{Peers, Progress, RepairError, Replica, Result, locked};
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::Dir;
@@ -45,6 +46,7 @@ impl Response {
             stable: offsets.end,
             offsets,
             missing: Vec::new(),
+            retried: Vec::new(),
             epochs,
             unknown_epochs: Vec::new(),
         });
@@ -72,6 +74,9 @@ enum Body {
 pub(super) struct Holdings {
     pub(super) offsets: Range<Offset>,
     pub(super) missing: Vec<Range<Offset>>,
+    /// The missing offsets that the replica may yet be able to read. Older releases send none.
+    #[serde(default)]
+    retried: Vec<Range<Offset>>,
     /// The replica knows the outcome of every transaction below this offset.
     pub(super) stable: Offset,
     pub(super) epochs: LeaderEpochs,
@@ -81,9 +86,13 @@ pub(super) struct Holdings {
 impl Holdings {
     pub(super) fn of<D: Dir>(log: &Log<D>, progress: Progress) -> Self {
         let stable = log.last_stable_offset(progress.high_watermark);
+        let damaged = log.damaged_segments();
+        let retried = damaged.filter(|segment| log.reads_of(segment) == Reads::Retried);
+        let retried = retried.flat_map(|segment| &segment.holes);
         Self {
             offsets: log.start_offset()..log.end_offset(),
             missing: log.missing(),
+            retried: retried.map(|hole| hole.offsets()).collect(),
             stable: stable.min(log.producers().incomplete_from.unwrap_or(stable)),
             epochs: log.leader_epochs().clone(),
             unknown_epochs: log.unknown_epochs().to_vec(),
@@ -104,6 +113,10 @@ impl Holdings {
 
     pub(super) fn has_any(&self, range: &Range<Offset>) -> bool {
         !self.parts_of(range).is_empty()
+    }
+
+    pub(super) fn retries_any(&self, range: &Range<Offset>) -> bool {
+        (self.retried.iter()).any(|retried| retried.start < range.end && range.start < retried.end)
     }
 
     pub(super) fn is_whole_to(&self, end: Offset) -> bool {

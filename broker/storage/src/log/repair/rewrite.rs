@@ -12,6 +12,7 @@ use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, Timestamp};
 
 use super::deletions::{Deletions, Survivors};
 use super::peer::Aborted;
+use super::unreadable::Reads;
 use super::{RepairError, Replica, Result, locked, run_jobs};
 use crate::checkpoint::compacted;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
@@ -40,6 +41,7 @@ pub(super) struct Plan<D: Dir> {
     pub(super) is_first: bool,
     pub(super) is_compacted: bool,
     pub(super) may_be_stale: bool,
+    pub(super) reads: Reads,
     holes: Vec<Hole>,
     needs_rewrite: bool,
     dir: D,
@@ -106,6 +108,7 @@ impl<D: Dir> Log<D> {
             is_first: segment.base == self.segments.first().base,
             is_compacted: self.config.compact || self.cleaned > self.start.at,
             may_be_stale: segment.may_be_stale,
+            reads: self.reads_of(segment),
             holes: segment.holes.clone(),
             needs_rewrite: segment.needs_rewrite,
             dir: self.dir.clone(),
@@ -141,6 +144,8 @@ pub(super) struct Rewrite<'a, R: Replica> {
     stale_snapshots: Offset,
     /// Whether the copy ends early. The rest of the last hole then becomes a segment of its own.
     is_full: bool,
+    /// The name of the file that stands for the range that was given up, if one was.
+    set_aside: Option<String>,
 }
 
 impl<'a, R: Replica> Rewrite<'a, R> {
@@ -159,6 +164,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             copied_epochs: LeaderEpochs::new(),
             stale_snapshots: Offset::ZERO,
             is_full: false,
+            set_aside: None,
         })
     }
 
@@ -226,7 +232,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             && !lost.is_empty()
         {
             let name = file_name(lost.start, &file_name(lost.end, DAMAGED));
-            let file = plan.dir.create_file(&name)?;
+            let file = plan.dir.without_space_wait().create_file(&name)?;
             copy_bytes(
                 &plan.dir,
                 &*plan.source.log,
@@ -246,8 +252,19 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 })?;
                 return Err(RepairError::Changed);
             }
+            self.set_aside = Some(name);
         }
         Ok(lost)
+    }
+
+    /// Returns the name under which the old file must be kept, if it has unreadable bytes that the
+    /// copy does not replace with batches. A copy of those bytes would hold only filler.
+    #[cfg_attr(feature = "mutations", without(UnreadableFileIsDropped => None))]
+    fn name_for_old_file(&self) -> Option<String> {
+        let left = self.output.segment.holes.first();
+        let name = self.set_aside.clone();
+        name.or_else(|| left.map(|hole| file_name(hole.start.offset, DAMAGED)))
+            .filter(|_| self.plan.reads == Reads::Failed)
     }
 
     /// Returns the offset at which the segment's indexes would overflow.
@@ -404,6 +421,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
         self.keep_until(next)?;
         self.output.finish()?;
         self.output.segment.may_be_stale = self.plan.may_be_stale;
+        let kept = self.name_for_old_file();
         let (copy, stale_snapshots) = (self.output.segment, self.stale_snapshots);
         let unfinished = self.unfinished;
         run_jobs(self.replica)?;
@@ -426,7 +444,8 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 }
                 remove_snapshots(dir, |at| at < stale_snapshots)?;
                 let replaced = (copy.base != base).then_some(base);
-                let copy = swap_files(dir, copy, UNFINISHED, replaced.as_slice())?;
+                let kept = kept.as_deref().map(|name| (base, name));
+                let copy = swap_files(dir, copy, UNFINISHED, replaced.as_slice(), kept)?;
                 drop(unfinished);
                 if !copy.is_damaged() {
                     // A mark that is left only causes another rewrite after a restart.

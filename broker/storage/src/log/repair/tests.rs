@@ -37,6 +37,8 @@ impl Replica for Node {
             } else {
                 Offset::ZERO
             },
+            is_replicated: true,
+            now: Monotonic::default(),
         };
         (!self.is_down.get()).then(|| act(log, progress))
     }

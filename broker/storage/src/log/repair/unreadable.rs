@@ -1,0 +1,116 @@
+//! Reads again the holes that an I/O error may have caused, because such an error can pass.
+//!
+//! Invariant: bytes that no other replica has stay in their file for [`RETRY_TIME`]. If they are
+//! given up after that, the file is kept.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_protocol::{Monotonic, Offset};
+
+use super::{Progress, RepairError, Replica, Result, locked};
+use crate::disk::dir::{Dir, DirFile};
+use crate::log::Log;
+use crate::segment::Segment;
+use crate::segment::holes::{Hole, visit_all};
+use crate::segment::scan::Scan;
+
+const RETRY_TIME: Duration = Duration::from_secs(10 * 60);
+
+/// Whether a segment's holes may be readable later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reads {
+    /// No read of its file has failed, or it has no holes.
+    Succeeded,
+    Retried,
+    /// The retries have ended.
+    Failed,
+}
+
+/// The retries of each unreadable hole, by its first and its end offset.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Retries(BTreeMap<(Offset, Offset), Retry>);
+
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    since: Monotonic,
+    /// Whether the partition had other replicas at that time.
+    was_replicated: bool,
+    has_ended: bool,
+}
+
+impl Retry {
+    fn begin(progress: Progress) -> Self {
+        Self {
+            since: progress.now,
+            was_replicated: progress.is_replicated,
+            has_ended: false,
+        }
+    }
+
+    /// An operator who reassigns the partition to the damaged replica alone asks for the range to
+    /// be given up, so that ends the retries too.
+    #[cfg_attr(feature = "mutations", without(UnreadableIsGivenUpAtOnce => true))]
+    fn ends(self, progress: Progress) -> bool {
+        progress.now.since(self.since) >= RETRY_TIME
+            || (self.was_replicated && !progress.is_replicated)
+    }
+}
+
+fn key(hole: &Hole) -> (Offset, Offset) {
+    (hole.start.offset, hole.end.offset)
+}
+
+impl<D: Dir> Log<D> {
+    /// Returns the holes of `segment` that have records and may be due to a failed read.
+    fn unreadable_holes(&self, segment: &Segment<D>) -> Vec<Hole> {
+        let mut holes = segment.holes.clone();
+        holes.retain(|hole| segment.log.has_failed_reads() && hole.end.offset > self.start.at);
+        holes
+    }
+
+    pub(super) fn reads_of(&self, segment: &Segment<D>) -> Reads {
+        let has_ended = |hole| (self.retries.0.get(&key(hole))).is_some_and(|it| it.has_ended);
+        match &self.unreadable_holes(segment)[..] {
+            [] => Reads::Succeeded,
+            holes if holes.iter().all(has_ended) => Reads::Failed,
+            _ => Reads::Retried,
+        }
+    }
+
+    /// Advances the retries to the time of `progress`. Returns the unreadable holes with their files.
+    fn update_retries(&mut self, progress: Progress) -> Vec<(Arc<D::File>, Hole)> {
+        let mut holes = Vec::new();
+        for segment in self.damaged_segments() {
+            let unreadable = self.unreadable_holes(segment).into_iter();
+            holes.extend(unreadable.map(|hole| (Arc::clone(&segment.log), hole)));
+        }
+        let earlier = std::mem::take(&mut self.retries.0);
+        for (_, hole) in &holes {
+            let known = earlier.get(&key(hole)).copied();
+            let mut retry = known.unwrap_or_else(|| Retry::begin(progress));
+            retry.has_ended |= retry.ends(progress);
+            self.retries.0.insert(key(hole), retry);
+        }
+        holes
+    }
+}
+
+/// Reads the unreadable holes without the lock. Returns whether one of them now has a valid batch,
+/// in which case its segment awaits another survey.
+pub(super) fn read_again(replica: &impl Replica) -> Result<bool> {
+    let holes = replica.with(|log, progress| log.update_retries(progress));
+    for (file, hole) in holes.ok_or(RepairError::Offline)? {
+        let (mut scan, mut has_batch) = (Scan::uncached(&*file, hole.end.position), false);
+        scan.step_back(hole.start.position);
+        visit_all(&mut scan, hole.offsets(), |_| has_batch = true)?;
+        if has_batch {
+            locked(replica, |log| {
+                log.suspects.get_mut().insert(hole.start.offset)
+            })?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
