@@ -39,8 +39,6 @@ pub enum Impairment {
     Hung,
     Damaged,
     Full,
-    /// Its broker has run out of file descriptors.
-    NoDescriptors,
     /// It would coordinate transactions, which takes a working link to and from every broker.
     LinkDown,
 }
@@ -53,7 +51,6 @@ impl Impairment {
             Self::Hung => "leader's disk hung",
             Self::Damaged => "leader's log damaged",
             Self::Full => "leader's disk full",
-            Self::NoDescriptors => "leader out of file descriptors",
             Self::LinkDown => "coordinator's link down",
         }
     }
@@ -81,9 +78,7 @@ impl Impairments {
         let (sender, condition) = (beat.broker_id, &beat.condition);
         let before = self.conditions.insert(sender, condition.clone());
         let is_same = before.is_some_and(|before| {
-            before.damaged == condition.damaged
-                && before.lacks_descriptors == condition.lacks_descriptors
-                && full(&before).eq(full(condition))
+            before.damaged == condition.damaged && full(&before).eq(full(condition))
         });
         self.heard_at.insert(sender, now);
         self.heard_at.retain(|id, at| {
@@ -101,9 +96,8 @@ impl Impairments {
             (self.links).heard(sender, &condition.unreachable, is_active, is_saturated, now);
         if links_changed || hangs_changed || !is_same {
             self.version += 1;
-            let unsound = (self.conditions.iter()).filter(|(_, it)| {
-                !it.damaged.is_empty() || it.lacks_descriptors || full(it).next().is_some()
-            });
+            let unsound = (self.conditions.iter())
+                .filter(|(_, it)| !it.damaged.is_empty() || full(it).next().is_some());
             let ends = self.links.down().iter().flat_map(|(from, to)| [*from, *to]);
             self.affected = unsound.map(|(id, _)| *id).chain(ends).collect();
             self.affected.extend(self.hangs.yielding());
@@ -170,8 +164,6 @@ impl Impairments {
             Some(Impairment::Damaged)
         } else if is_full {
             Some(Impairment::Full)
-        } else if condition.lacks_descriptors {
-            Some(Impairment::NoDescriptors)
         } else if coordinates() && self.links.unexplained().any(is_end) {
             Some(Impairment::LinkDown)
         } else {

@@ -210,9 +210,9 @@ codes! {
         alert: Some("KuorumSecurityProblem"),
     }
     OutOfFileDescriptors = "OUT_OF_FILE_DESCRIPTORS", Warning, Cluster {
-        meaning: "a broker cannot open files or accept connections, so it leads only as a last resort",
+        meaning: "a broker cannot open files or accept connections, and its disk operations wait",
         remedy: "raise its limit on open files or the machine's (fs.file-max), or stop the process that uses them \
-            up; it leads again by itself",
+            up; it resumes by itself",
     }
     BrokerUnreachable = "BROKER_UNREACHABLE", Warning, Cluster {
         meaning: "a running broker is cut off from other brokers, so it leads only as a last resort",

@@ -74,7 +74,7 @@ fn the_most_suitable_replica_leads() {
         (3, "1,2,3", "1:full 2:damaged", 3, ""),
         (3, "1,2,3", "1:full 2:full 3:full", 1, ""),
         (3, "1,2,3", "1:full 2:drained 3:full", 2, ""),
-        (3, "1,2,3", "1:no-files", 2, ""),
+        (3, "1,2,3", "1:no-files", 1, ""),
         (3, "1,2,3", "1:lagging", 1, ""),
         (3, "1", "1:no-files", 1, ""),
         (3, "1", "1:damaged", 1, ""),

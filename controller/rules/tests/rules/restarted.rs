@@ -8,7 +8,7 @@ use kuorum_metadata::rpc::HeartbeatRequest;
 use kuorum_metadata::rpc::unverified::LogEnd;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 
-use crate::world::{World, ids};
+use crate::world::{World, home, ids};
 
 /// A cluster whose controller has restarted, and has not heard from any broker since.
 fn after_a_power_cut(replicas: &str) -> World {
@@ -85,7 +85,8 @@ fn of_two_equal_logs_the_sound_one_leads() {
             let request = world.request(broker);
             world.register(&request).unwrap();
             let mut heartbeat = heartbeat_with(&world, broker, (0, end));
-            heartbeat.condition.lacks_descriptors = broker == 1;
+            let disk = heartbeat.condition.disks.entry(home(broker)).or_default();
+            disk.is_full = broker == 1;
             world.send(&heartbeat).unwrap();
         }
         world.tick();
