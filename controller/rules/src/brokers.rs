@@ -23,7 +23,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, Now};
 use super::election::{self, ElectionConfig, Eligibility};
 use super::heartbeats::{FenceReason, Heartbeats};
 use super::registrations::{known_incarnation, registered};
-use super::{Decision, features, handovers};
+use super::{Decision, absent_directory, features, handovers};
 
 /// Registers a broker, initially fenced. Once the returned records are applied, the caller must
 /// read the broker epoch from the metadata image and pass it to [`Heartbeats::registered`].
@@ -154,6 +154,11 @@ fn revoke_roles(
         }
         let reported = request.logs.get(topic.id, index);
         let state = reported.max(state_by_directory(partition, known, request));
+        let key = (topic.id, index);
+        if let Some(change) = absent_directory::returned(key, partition, known, request, state) {
+            records.push(MetadataRecord::PartitionChange(change));
+            continue;
+        }
         // Until its directory is recorded, a log that was deleted looks like one that was never
         // created. If another replica leads, this one can rejoin the ISR from there.
         let may_be_deleted = state == LogState::New
@@ -207,7 +212,8 @@ fn revoke_roles(
         if is_changed {
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
-        if !intact && elected.leader.is_none() {
+        if !intact && elected.leader.is_none() && !absent_directory::is_awaited(partition, request)
+        {
             // This replica may have lost records, and the partition has no leader. Append it to
             // `last_known_elr`, which lists the replicas that used to have all committed records,
             // most recent last.
@@ -498,6 +504,9 @@ pub fn assign_directories(
             continue;
         };
         if directory.is_zero() || partition.directory(id) == Some(*directory) {
+            continue;
+        }
+        if partition.awaited_directory().is_some() {
             continue;
         }
         if !broker.directories.contains(directory) {

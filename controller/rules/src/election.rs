@@ -14,6 +14,7 @@ use kuorum_metadata::log_state::LogState;
 use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
+use super::absent_directory;
 use super::heartbeats::Heartbeats;
 use super::impairments::Impairment;
 use super::unverified::Key;
@@ -409,6 +410,7 @@ pub fn change(
         isr: new_isr.then(|| elected.isr.clone()),
         elr: new_elr.then(|| elected.elr.clone()),
         last_known_elr: forget_last_known.then(Vec::new),
+        directories: absent_directory::after_election(partition).filter(|_| new_leader),
         leader_recovery_state: elected.unclean.then_some(LeaderRecoveryState::Recovering),
         last_unclean_epoch: elected.unclean.then_some(leader_epoch),
         ..PartitionChange::of(

@@ -9,6 +9,7 @@
 #[macro_use(without)]
 extern crate kuorum_mutations as _;
 
+mod absent_directory;
 pub mod activation;
 pub mod annotations;
 pub mod archive;

@@ -12,7 +12,7 @@ use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionChan
 use kuorum_metadata::restore::TopicRestore;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp, TopicId};
 
-use super::Decision;
+use super::{Decision, absent_directory};
 use crate::election::manual_unclean_candidate;
 use crate::restore::{ArchivedTopic, SourcePoint};
 
@@ -148,6 +148,7 @@ fn election(
         isr: Some(vec![leader]),
         leader_recovery_state: Some(LeaderRecoveryState::Recovered),
         last_known_elr: Some(Vec::new()),
+        directories: absent_directory::after_election(partition),
         unfilled: Some(unfilled),
         last_unclean_epoch: Some(epoch),
         ..PartitionChange::of(topic_id, index, partition_epoch, cause)

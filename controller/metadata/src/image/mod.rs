@@ -412,7 +412,9 @@ impl MetadataImage {
             let broker = self.broker(replica);
             broker.is_some_and(|broker| !broker.directories.contains(&directory))
         };
-        match partition.directory(replica).is_some_and(is_offline) {
+        // In place of an awaited directory the broker has another, on which it could lead.
+        let is_awaited = partition.awaited_directory().is_some();
+        match !is_awaited && partition.directory(replica).is_some_and(is_offline) {
             true => LogState::Unreadable,
             false => partition.log_state(replica),
         }
@@ -563,6 +565,18 @@ impl PartitionImage {
         } else {
             LogState::Behind
         }
+    }
+
+    /// Returns the directory with all records of a sole replica whose broker has started without
+    /// it. Such a replica has left the ISR, but unlike one that is known to have lost records, it
+    /// is not listed in `last_known_elr`.
+    pub fn awaited_directory(&self) -> Option<DirectoryId> {
+        let [replica] = self.replicas[..] else {
+            return None;
+        };
+        let is_unlisted =
+            self.isr.is_empty() && self.elr.is_empty() && self.last_known_elr.is_empty();
+        (self.directory(replica)).filter(|_| self.leader.is_none() && is_unlisted)
     }
 
     /// Returns the replicas that are in sync with a leader. Without a leader there are none,

@@ -51,6 +51,7 @@
     reason = "a test that finds nothing to unwrap has failed"
 )]
 
+mod absent_directory;
 mod acls;
 mod archive;
 mod balance;

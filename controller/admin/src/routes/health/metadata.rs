@@ -159,6 +159,8 @@ struct LeaderlessState {
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     last_known: Vec<BrokerId>,
+    /// The log directory without which the broker of a sole replica has started.
+    awaited: Option<DirectoryId>,
     /// The replica that an unclean election would choose, and whether that replica started with an
     /// empty log and has not caught up since.
     candidate: Option<(BrokerId, bool)>,
@@ -182,7 +184,11 @@ fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
         let state = LeaderlessState {
             isr: by_number(&partition.isr),
             elr: by_number(&partition.elr),
-            last_known: partition.last_known_elr.clone(),
+            last_known: match partition.awaited_directory() {
+                Some(_) => partition.replicas.clone(),
+                None => partition.last_known_elr.clone(),
+            },
+            awaited: partition.awaited_directory(),
             candidate: manual_unclean_candidate(image, partition)
                 .map(|candidate| (candidate, partition.unfilled.contains(&candidate))),
             replicas: by_number(&partition.replicas),
@@ -267,7 +273,12 @@ impl LeaderlessState {
             }
         };
         let start = match &complete[..] {
-            [] => String::new(),
+            [] => self.awaited.map_or_else(String::new, |directory| {
+                format!(
+                    "if log directory {directory} still exists, mount it and restart its broker: \
+                     it leads, and nothing is lost. "
+                )
+            }),
             [one] => format!("start broker {one}: it leads, and nothing is lost. "),
             _ => format!(
                 "start one of the brokers {}: the first to return leads, and nothing is lost. ",
