@@ -885,7 +885,7 @@ impl World {
                         self.note(|| {
                             format!("broker {broker}: its heartbeat is refused, {code:?}")
                         });
-                        (false, None)
+                        false
                     }
                 };
                 if may_shut_down {
