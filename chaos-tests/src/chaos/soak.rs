@@ -36,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REPLICATION_MS: f64 = 2_000.0;
 /// Health reports this for uncommitted records too, if a restarted replica had to lead alone.
 const TRUNCATED: &str = "COMMITTED_RECORDS_TRUNCATED";
+/// Notes salvaged `acks=1` records. It can first appear in the round after their leader was lost.
+const UNREPLICATED: &str = "UNREPLICATED_RECORDS_TRUNCATED";
 
 /// Not one of [`super::scenarios::ALL`], because it takes as long as it is told to.
 pub const SOAK: Scenario = Scenario {
@@ -79,6 +81,7 @@ struct Soak<'a> {
     applications: Applications,
     system_tests: SystemTests,
     health: HealthWatch,
+    may_have_lost_a_leader: bool,
 }
 
 async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
@@ -88,6 +91,7 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
         system_tests: SystemTests::start(lab)?,
         applications: Applications::start(lab).await?,
         health: HealthWatch::start(lab.admin.clone()),
+        may_have_lost_a_leader: false,
     };
     soak.wait_for_progress(false).await?;
     let start = Instant::now();
@@ -170,6 +174,10 @@ impl Soak<'_> {
         })
         .await?;
 
+        self.may_have_lost_a_leader |= round.may_lose_a_leader();
+        if self.may_have_lost_a_leader {
+            self.health.accept(UNREPLICATED);
+        }
         let mut violations = self.health.false_reports(round);
         violations.extend(late);
         if round.is_routine() {
