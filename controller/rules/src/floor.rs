@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::Refusal;
+use kuorum_metadata::config_def::items;
 use kuorum_metadata::image::{MetadataImage, is_internal_topic};
 use kuorum_metadata::mirror::Patterns;
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
@@ -114,7 +115,7 @@ fn unless_exempt(
     let Err(why) = checked else {
         return Ok(());
     };
-    let exempt = Patterns::from_list(&image.cluster_value(EXEMPT).unwrap_or_default());
+    let exempt: Patterns = items(&image.cluster_value(EXEMPT).unwrap_or_default()).collect();
     let message = match topic {
         Some(topic) if is_internal_topic(topic) || exempt.matches(topic) => return Ok(()),
         None if exempt.matches_all_with("") => return Ok(()),

@@ -9,6 +9,7 @@ use kuorum_protocol::wire::MAX_STRING_BYTES;
 
 use super::address::ConnectionOverrides;
 use super::error::ConfigError;
+use super::value::items;
 use crate::mirror::Patterns;
 
 /// Checks a value of the setting `name`, in its canonical form.
@@ -18,7 +19,7 @@ pub fn check_usable(name: &str, value: &str) -> Result<(), ConfigError> {
             "the value has {} bytes, and Kafka's protocol can carry at most {MAX_STRING_BYTES}",
             value.len()
         )),
-        "topic.floor.exempt" => Patterns::from_list(value).check_cost(),
+        "topic.floor.exempt" => items(value).collect::<Patterns>().check_cost(),
         "max.connections.per.ip.overrides" => value.parse::<ConnectionOverrides>().map(drop),
         _ => Ok(()),
     };

@@ -5,8 +5,6 @@ use std::fmt;
 use kuorum_protocol::glob::{matches_with, searched_len};
 use serde::{Deserialize, Serialize};
 
-use crate::config_def::items;
-
 /// The limit for the sum of [`searched_len`] over a list. The active controller matches every name
 /// in a request against the list, and handles no heartbeat meanwhile.
 const MAX_SEARCHED_LEN: usize = 500;
@@ -17,11 +15,6 @@ const MAX_SEARCHED_LEN: usize = 500;
 pub struct Patterns(pub Vec<String>);
 
 impl Patterns {
-    /// Reads globs that are separated by commas.
-    pub fn from_list(list: &str) -> Self {
-        Self(items(list).map(str::to_owned).collect())
-    }
-
     /// Refuses a list that could take too long to match.
     pub fn check_cost(&self) -> Result<(), String> {
         let searched: usize = self.0.iter().map(|glob| searched_len(glob)).sum();
@@ -71,6 +64,12 @@ impl Patterns {
 
     fn excluded(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|glob| glob.strip_prefix('!'))
+    }
+}
+
+impl<'a> FromIterator<&'a str> for Patterns {
+    fn from_iter<I: IntoIterator<Item = &'a str>>(globs: I) -> Self {
+        Self(globs.into_iter().map(str::to_owned).collect())
     }
 }
 
