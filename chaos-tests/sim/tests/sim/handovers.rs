@@ -49,6 +49,8 @@ fn with_backlog(followers: &[i32]) -> ScriptedRun {
 }
 
 fn end(mut story: ScriptedRun) {
+    // A broker that is shutting down must exit before it can be started again.
+    story.wait(SECOND * 2);
     story.heal();
     if let Err(what) = story.end() {
         panic!("{what}");
