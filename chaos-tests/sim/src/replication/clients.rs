@@ -121,6 +121,18 @@ impl Clients {
         self.all.len() - 1
     }
 
+    /// Whether the consumers of a partition have read everything before `end`.
+    pub(super) fn have_read(&self, number: PartitionNumber, end: Offset) -> bool {
+        self.all.iter().all(|client| match client {
+            Client::Consumer {
+                partition,
+                position,
+                ..
+            } => *partition != number || *position >= end,
+            _ => true,
+        })
+    }
+
     /// Stops producing new batches. Outstanding ones are still retried.
     pub(super) fn stop_producing(&mut self) {
         self.producing = false;

@@ -8,9 +8,9 @@ use kuorum_metadata::rpc::condition::{DiskOrders, HangVerdict, SyncStatus};
 use kuorum_protocol::{BrokerId, LeaderEpoch};
 use kuorum_replication::isr::Replicas;
 
-use super::World;
 use super::broker::Node;
 use super::network::Peer;
+use super::{CONVERGENCE_TIMEOUT, World};
 
 impl Node {
     pub(super) fn is_hung(&self) -> bool {
@@ -109,6 +109,10 @@ impl World {
         self.run_for(Duration::from_millis(500));
         self.set_syncs(|_| SyncStatus::InTime);
         self.await_convergence("the cluster did not recover from overload");
+        // The backlog has only now become readable, and the final checks expect it to be read.
+        self.run_until(CONVERGENCE_TIMEOUT, |world| {
+            world.clients.have_read(0, world.ledgers[0].end())
+        });
         for node in self.nodes.values_mut() {
             node.condition.saturated.clear();
         }
