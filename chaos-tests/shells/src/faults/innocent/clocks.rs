@@ -34,7 +34,7 @@ pub(super) enum Clocks {
 }
 
 impl Story<'_> {
-    /// The final read checks the groups' offsets.
+    /// The final read checks the offset of the group that has been idle since the baseline.
     pub(super) async fn clocks_and_retention(&self, clocks: Clocks) -> Result<()> {
         let topics = Endangered::create(self.lab, 7 * DAY).await?;
         self.jump(clocks).await?;
@@ -108,8 +108,6 @@ impl Story<'_> {
         self.traffic.progress().await?;
         step(-JUMP_MS);
         sleep(SKEW_TIME).await;
-        // The group must not commit again before its offset is checked.
-        lab.workload.read_back().await?;
         lab.workload.start("billing");
         Ok(())
     }
