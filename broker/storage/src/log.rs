@@ -311,6 +311,15 @@ impl<D: Dir> Log<D> {
         }
     }
 
+    /// Like [`Self::fail_segment`], for an operation that has changed the log halfway. Damage then
+    /// fails the log too.
+    fn fail_halfway(&self, what: &'static str, error: SegmentError) -> LogError {
+        match self.fail_segment(what, error) {
+            damage @ LogError::Corrupt { .. } => self.fail(what, io::Error::other(damage)).into(),
+            failure => failure,
+        }
+    }
+
     /// Flushes and trims the log and writes a producer snapshot, so that the next open reads almost
     /// nothing. Returns the log end, which is the new recovery point.
     ///

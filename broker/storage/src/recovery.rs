@@ -166,11 +166,13 @@ impl<D: Dir> Recoverer<'_, D> {
             Marked::At(start) => Some(start),
             Marked::Damaged => {
                 // The `log-start` file is damaged, so use the checkpointed log start offset, which
-                // may be lower than the true one. At worst, recovery then wrongly concludes that
-                // segments are missing, and the replica fetches an intact log from the leader
-                // again.
-                START.write(dir, known.log_start)?;
-                Some(known.log_start)
+                // may be lower than the true one. Once the log has been flushed, its first segment
+                // corrects that, or deleted records would be reported as lost.
+                let first = bases(&entries).first().copied();
+                let first = first.filter(|_| known.recovery_point > Offset::ZERO);
+                let start = known.log_start.max(first.unwrap_or_default());
+                START.write(dir, start)?;
+                Some(start)
             }
             Marked::Absent | Marked::Newer { .. } => None,
         };

@@ -593,7 +593,8 @@ impl<D: Dir> Segment<D> {
     /// Recomputes the highest timestamp from the time index and the batches after its last entry.
     fn learn_timestamps(&mut self) -> Result<(), SegmentError> {
         self.learn_indexed_times();
-        self.bytes_since_entry = self.size - self.offsets.last().map_or(0, |last| last.position);
+        let indexed = self.offsets.last().map_or(0, |last| last.position);
+        self.bytes_since_entry = self.size.saturating_sub(indexed);
         if self.size == 0 {
             return Ok(());
         }

@@ -144,7 +144,7 @@ impl<D: Dir> Log<D> {
     /// syncs under the lock. Returns `false`, and discards the tail, if the log has changed meanwhile.
     ///
     /// # Errors
-    /// `Corrupt` or `Storage`.
+    /// `Storage`.
     pub fn install_tail(&mut self, tail: SplitTail<D>) -> Result<bool, LogError> {
         self.finish_jobs()?;
         let is_valid = tail.history == self.history && self.damaged_at().is_none();
@@ -155,7 +155,7 @@ impl<D: Dir> Log<D> {
         };
         self.history += 1;
         let installed = self.try_install_tail(at, tail);
-        installed.map_err(|error| self.fail_segment("split a segment", error))?;
+        installed.map_err(|error| self.fail_halfway("split a segment", error))?;
         Ok(true)
     }
 

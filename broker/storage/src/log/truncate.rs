@@ -53,7 +53,7 @@ impl<D: Dir> Log<D> {
         }
         self.history += 1;
         let cut = self.cut(end);
-        cut.map_err(|error| self.fail_segment("truncate", error))?;
+        cut.map_err(|error| self.fail_halfway("truncate", error))?;
         // A mirror takes this time as proof of how much it has copied.
         let newest = self.segments.iter().rev().find_map(|it| it.max_timestamp);
         self.latest = newest.map(|(time, _)| time);
@@ -73,7 +73,7 @@ impl<D: Dir> Log<D> {
         }
         self.history += 1;
         let cut = self.cut(start);
-        cut.map_err(|error| self.fail_segment("truncate", error))?;
+        cut.map_err(|error| self.fail_halfway("truncate", error))?;
         self.latest = None;
         Ok(start)
     }
@@ -182,8 +182,6 @@ impl<D: Dir> Log<D> {
     /// unneeded. They are copied again when the truncation does happen. Called after the log is
     /// opened.
     ///
-    /// Items that were acknowledged alone stay, because a new process could not make them again.
-    ///
     /// # Errors
     ///
     /// If the disk fails.
@@ -200,7 +198,7 @@ impl<D: Dir> Log<D> {
                 && self.end_offset() >= item.end_offset
                 && epochs.within(item.first_offset, item.end_offset) == item.epochs;
             // A leader epoch can recur in another history, with other records.
-            if is_in_log && !item.is_acknowledged_alone() && self.has_first_batch_of(dir, &item)? {
+            if is_in_log && self.has_first_batch_of(dir, &item)? {
                 salvage::remove(dir, &item.id())?;
                 removed.push(item);
             }

@@ -116,7 +116,11 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         }
         ignore_missing(self.file.set_len(self.written * N as u64))?;
         self.last = count.checked_sub(1).map(|at| self.get(at)).transpose()?;
-        Ok(())
+        match self.file.has_failed_reads() {
+            // The last entry may be filler, which would refuse every later one.
+            true => self.truncate(0),
+            false => Ok(()),
+        }
     }
 
     /// Returns whether `rises` holds for every pair of adjacent entries. Reads the whole file.

@@ -10,7 +10,7 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use super::scan::{BatchHeader, Scan, Step};
 use super::{Segment, SegmentError};
-use crate::disk::dir::Dir;
+use crate::disk::dir::{Dir, DirFile};
 
 /// How far recovery reads past a time index's last entry. Where timestamps stop rising, the rest of
 /// a segment has no entry, and reading all of it would slow down every start.
@@ -46,7 +46,7 @@ impl<D: Dir> TimeCheck<D> {
     /// Returns the highest timestamp before any damage, and the last offset of its batch.
     ///
     /// # Errors
-    /// Any disk error.
+    /// Any disk error, including a block that cannot be read.
     pub fn run(&self) -> io::Result<Option<(Timestamp, Offset)>> {
         let mut scan = Scan::uncached(&*self.log, self.size);
         let mut highest: Option<(Timestamp, Offset)> = None;
@@ -56,7 +56,10 @@ impl<D: Dir> TimeCheck<D> {
                 highest = time.map(|time| (time, batch.last_offset()));
             }
         }
-        Ok(highest)
+        match scan.position() < self.size && self.log.has_failed_reads() {
+            true => Err(io::Error::other("a block cannot be read")),
+            false => Ok(highest),
+        }
     }
 }
 

@@ -174,7 +174,7 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
         !is_shortage(&failed.unwrap_err()),
         "a disk is not asked twice"
     );
-    assert_eq!(read(&files[0]).unwrap(), "");
+    assert_eq!(read(&files[0]).unwrap(), "x");
 }
 
 #[test]

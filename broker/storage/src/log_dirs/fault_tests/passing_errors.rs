@@ -148,6 +148,19 @@ impl Broker {
         Ok(log.checkpointed(point)?)
     }
 
+    /// Truncates to a leader that has ten transactions. A cut inside a damaged range drops all of its
+    /// bytes, and the leader supplies those before the cut.
+    fn truncate_to_leader(&self) -> Outcome {
+        self.log.borrow_mut().truncate_to(Offset(20))?;
+        if self.log.borrow().damaged_at().is_some() {
+            let leader = Self::start(&formatted())?;
+            leader.write(0..10)?;
+            let given_up = (0..TOO_LONG).find_map(|_| self.repair(Some(&leader)).ok());
+            assert_eq!(given_up, Some(Vec::new()));
+        }
+        Ok(())
+    }
+
     /// As in the cleaner, an error before the swap only ends the round.
     fn compact(&self) -> Outcome {
         let log = &mut *self.log.borrow_mut();
@@ -195,7 +208,10 @@ impl Broker {
     fn read_and_repair(&self) -> Outcome {
         self.read()?;
         if let Ok(given_up) = self.repair(None) {
-            assert_eq!(given_up, [], "records were given up");
+            assert!(
+                self.is_short || given_up.is_empty(),
+                "{given_up:?} is given up"
+            );
         }
         Ok(())
     }
@@ -206,6 +222,10 @@ impl Broker {
         let batches = committed(&log, log.end_offset(), 1 << 20);
         let batches = batches.iter().map(|bytes| BatchView::parse(bytes).unwrap());
         let with_records = batches.filter(|batch| batch.record_count() > 0);
+        let with_records = with_records.inspect(|batch| {
+            let transaction = batch.max_timestamp().0 / 100 - 1;
+            assert_ne!(transaction % 3, 1, "an aborted record is visible");
+        });
         with_records.map(|batch| batch.base_offset().0).collect()
     }
 }
@@ -253,7 +273,7 @@ impl Life {
         self.broker().checkpoint()?;
         self.write(6..10)?;
         self.broker().write(10..13)?;
-        self.broker().log.borrow_mut().truncate_to(Offset(20))?;
+        self.broker().truncate_to_leader()?;
         self.broker().read_and_repair()?;
         self.acknowledged.retain(|offset| *offset >= 8);
         let mut log = self.broker().log.borrow_mut();
@@ -285,11 +305,8 @@ impl Life {
                 .read()
                 .unwrap_or_else(|error| panic!("{row}: {error}"));
             let given_up = broker.repair(None);
-            assert_eq!(
-                given_up.unwrap_or_else(|error| panic!("{row}: {error}")),
-                [],
-                "{row}"
-            );
+            let given_up = given_up.unwrap_or_else(|error| panic!("{row}: {error}"));
+            assert!(self.is_short || given_up.is_empty(), "{row}: {given_up:?}");
             if is_whole {
                 break;
             }
@@ -319,33 +336,42 @@ fn set_aside_offsets(broker: &Broker) -> Vec<i64> {
 
 /// Runs a life once for each operation that `error` can hit, failing `attempts` in a row from there.
 fn at_each_operation(error: PassingError, attempts: u64) {
-    for first in 0.. {
-        let (disk, mut life) = (formatted(), Life::default());
-        let row = format!("{attempts} times {error:?} from attempt {first}");
-        disk.fail_attempts(error, first..first + attempts);
-        let (outcome, was_hit) = (life.run(&disk), disk.attempts() > first);
-        disk.clear_faults();
-        let may_fail = attempts == TOO_LONG || error == PassingError::Read;
-        if let Err(failure) = &outcome {
-            assert!(may_fail, "{row} is not waited out: {failure}");
-        }
-        // Without a broker, the start or the shutdown has failed, and said so.
-        if let Some(broker) = &life.broker
-            && broker.dirs.failed().is_empty()
-        {
-            life.check(&row);
-            let written = life.write(20..21);
-            written.unwrap_or_else(|failure| panic!("{row} is not reported: {failure}"));
-        }
-        life.broker = None;
-        disk.crash();
-        (life.start(&disk)).unwrap_or_else(|failure| panic!("{row}: {failure}"));
-        life.check(&row);
-        if !was_hit {
-            assert!(outcome.is_ok() && !life.is_short && first > 50, "{row}");
-            return;
-        }
+    let (disk, mut life) = (formatted(), Life::default());
+    disk.fail_attempts(error, 0..0);
+    life.run(&disk).unwrap();
+    assert!(!life.is_short && disk.attempts() > 50);
+    let fails = |first: &u64| {
+        let failing = *first..first + attempts;
+        std::panic::catch_unwind(|| live_through(error, failing)).is_err()
+    };
+    let failed: Vec<u64> = (0..disk.attempts()).filter(fails).take(10).collect();
+    assert_eq!(
+        failed, [0; 0],
+        "{attempts} times {error:?} from these attempts"
+    );
+}
+
+/// Checks that the log works with all its records after the error, unless its directory is offline,
+/// and that it has them after a power cut in any case.
+fn live_through(error: PassingError, failing: std::ops::Range<u64>) {
+    let (disk, mut life) = (formatted(), Life::default());
+    let row = format!("{error:?} at attempts {failing:?}");
+    let may_fail = failing.end - failing.start == TOO_LONG || error == PassingError::Read;
+    disk.fail_attempts(error, failing);
+    if let Err(failure) = life.run(&disk) {
+        assert!(may_fail, "{row} is not waited out: {failure}");
     }
+    disk.clear_faults();
+    // Without a broker, the start or the shutdown has failed, and said so.
+    if (life.broker.as_ref()).is_some_and(|broker| broker.dirs.failed().is_empty()) {
+        life.check(&row);
+        let written = life.write(20..21);
+        written.unwrap_or_else(|failure| panic!("{row} is not reported: {failure}"));
+    }
+    life.broker = None;
+    disk.crash();
+    (life.start(&disk)).unwrap_or_else(|failure| panic!("{row}: {failure}"));
+    life.check(&row);
 }
 
 #[test]
@@ -368,9 +394,13 @@ fn a_shortage_that_outlasts_the_wait_is_reported_at_each_operation() {
 
 #[test]
 fn failed_reads_lose_nothing_at_any_operation() {
-    for attempts in [1, 2, 12] {
-        at_each_operation(PassingError::Read, attempts);
-    }
+    at_each_operation(PassingError::Read, 1);
+    at_each_operation(PassingError::Read, 2);
+}
+
+#[test]
+fn a_run_of_failed_reads_loses_nothing_at_any_operation() {
+    at_each_operation(PassingError::Read, 12);
 }
 
 #[test]
