@@ -354,7 +354,8 @@ fn has_new_disk(image: &MetadataImage, id: BrokerId, inventory: &Inventory) -> b
         inventory.quorum_ids.is_empty() && logs.is_empty() && inventory.strays.is_empty();
     is_unused
         || image.partitions().any(|(topic, index, partition)| {
-            image.log_state(partition, id) == LogState::Unreadable
+            let is_awaited = partition.replicas == [id] && partition.awaited_directory().is_some();
+            (is_awaited || image.log_state(partition, id) == LogState::Unreadable)
                 && !logs.contains(&(topic.id, index))
         })
 }
