@@ -7,6 +7,7 @@
 //! is waiting for replication ("parked") fails when the leader epoch in which its batch was
 //! appended ends.
 
+mod acknowledged_alone;
 mod archive;
 mod closing;
 mod effects;

@@ -165,6 +165,8 @@ impl ReplicaManager {
         for (_, dir) in self.log_dirs().roots() {
             dir.finish_recovery();
         }
+        // Opening a log deletes the salvaged items whose records it still has.
+        self.hosts.dependencies.salvage.request_scan();
         opened
     }
 

@@ -1,4 +1,4 @@
-// `#/salvage`: the records that replicas saved before an unclean election made them truncate.
+// `#/salvage`: the records that replicas saved before an election made them truncate.
 
 import { list, path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
@@ -53,7 +53,7 @@ export default function salvage() {
                 cell: ({ created_at }) => moment(created_at),
               },
             ])
-          : empty('No salvaged records to show', 'A broker saves them when it returns after an unclean election.'),
+          : empty('No salvaged records to show', 'A broker saves them when its new leader lacks them.'),
         gaps(answer),
       ]),
     ),

@@ -5,7 +5,7 @@
 //! ignored.
 
 use bytes::Bytes;
-use kuorum_protocol::{BrokerId, LeaderEpoch, Now, Offset};
+use kuorum_protocol::{LeaderEpoch, Now, Offset};
 use kuorum_replication::follower::{FetchFailure, LogView, TruncationAction};
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::{AppendError, Dir, LogError};
@@ -386,36 +386,6 @@ impl<D: Dir, T> Partition<D, T> {
         };
         fx.set_aside = salvager.set_aside(&mut self.log, &self.identity, policy, loss, now)?;
         Ok(())
-    }
-
-    /// Returns the uncommitted records from `first` on that this replica may have acknowledged
-    /// alone. Batches do not record their acks, so others between them are included.
-    #[cfg_attr(feature = "mutations", without(AcknowledgedAloneNotSalvaged => None))]
-    fn loss_of_acknowledged(&self, first: Offset) -> Option<Loss> {
-        let (first, end) = (first.max(self.high_watermark), self.acknowledged_alone);
-        (first < end).then_some(Loss {
-            first,
-            unclean_epoch: self.known.leader_epoch,
-            why: SalvageReason::AcknowledgedAlone { end },
-        })
-    }
-
-    /// Tells a replica that a reassignment removes who leads after it. If that broker has fetched all
-    /// that this one acknowledged alone, [`Self::leave_permanently`] need not salvage it.
-    pub fn set_successor(&mut self, successor: Option<BrokerId>) {
-        let has_all = match &self.role {
-            Role::Leader(leader) => leader.followers().any(|(id, progress)| {
-                Some(id) == successor && progress.log_end() >= Some(self.acknowledged_alone)
-            }),
-            Role::Follower(follower) => {
-                Some(follower.leader()) == successor
-                    && Some(follower.leader_epoch()) == self.reconciled_epoch
-            }
-            _ => false,
-        };
-        if has_all {
-            self.acknowledged_alone = Offset::ZERO;
-        }
     }
 
     pub(super) fn local_epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {

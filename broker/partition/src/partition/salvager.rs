@@ -103,6 +103,11 @@ pub struct Salvager<D> {
 }
 
 impl<D: Dir> Salvager<D> {
+    /// Whether an operation that `began` then may still copy records.
+    pub(super) fn has_time(&self, began: Now) -> bool {
+        (self.stopwatch.0)().since(began.monotonic) < self.copy_max
+    }
+
     /// Copies the records that `log` is about to lose into the salvage directory.
     ///
     /// # Errors
@@ -147,7 +152,7 @@ impl<D: Dir> Salvager<D> {
             reason: &words,
             now: now.wall,
         };
-        let in_time = || (self.stopwatch.0)().since(now.monotonic) < self.copy_max;
+        let in_time = || self.has_time(now);
         let bounds = Bounds {
             item_bytes: match loss.why {
                 SalvageReason::Rejoin => u64::MAX,

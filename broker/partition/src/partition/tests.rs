@@ -1193,6 +1193,28 @@ fn a_deposed_leader_salvages_what_it_acknowledged_alone() {
 }
 
 #[test]
+fn what_was_acknowledged_alone_is_known_after_a_shutdown() {
+    let mut stopped = leader_with_salvage(true);
+    assert!(stopped.it.salvage_before_close(now(2)).unwrap().is_empty());
+    stopped.it.note_acknowledged_alone(Offset(5));
+    let outcomes = stopped.it.salvage_before_close(now(2)).unwrap();
+    let [SalvageOutcome::Kept(item)] = &outcomes[..] else {
+        panic!("{outcomes:?}");
+    };
+    let (log, dir) = (stopped.it.log(), stopped.disk.subdirectory("salvage"));
+    let removed = log.remove_redundant_salvage(&dir, TopicId::default(), 0);
+    assert_eq!(removed.unwrap(), std::slice::from_ref(item));
+
+    let mut restarted = deposed(None, true);
+    restarted.it.recall_acknowledged_alone(item);
+    let FollowerStep::EpochEnd { ticket, epoch, .. } = restarted.it.next_step(now(2)) else {
+        panic!("a new follower compares histories");
+    };
+    restarted.step(|it, now, fx| it.on_epoch_end(&ticket, Some((epoch, Offset(0))), now, fx));
+    assert_eq!(salvaged(&restarted), [(0, 5, true)]);
+}
+
+#[test]
 fn a_leader_that_is_moved_away_salvages_what_its_successor_may_lack() {
     for (fetched, expected) in [(9, None), (5, Some((0, 9, true)))] {
         let mut replica = leader_with_salvage(true);

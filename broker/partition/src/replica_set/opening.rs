@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kuorum_metadata::{LogState, LogStates, MetadataImage};
-use kuorum_protocol::{DirectoryId, TopicId};
+use kuorum_protocol::{DirectoryId, Now, TopicId};
 use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::parallel::in_parallel;
-use kuorum_storage::salvage::SALVAGE;
+use kuorum_storage::salvage::{Item, SALVAGE, SalvageOutcome};
 use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, Recovery};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
@@ -134,45 +134,50 @@ impl<S: Shell> ReplicaSet<S> {
             error!(target: LOGGER, topic = %found.topic, partition = found.partition, end = log.end_offset().0,
                    high_watermark = high_watermark.0, "a log ends before its high watermark");
         }
-        self.remove_untruncated_salvage(found, topic_id, &log);
+        let untruncated = self.remove_untruncated_salvage(found, topic_id, &log);
         let evidence = Found::of(&log, &recovery, &found.known);
         if evidence.is_short {
             self.damaged.lock().insert((topic_id, found.partition));
         }
         let identity = self.identity(&found.topic, (topic_id, found.partition));
-        let replica = Partition::new(
+        let mut replica = Partition::new(
             identity,
             log,
             ReplicationSettings::default(),
             high_watermark,
         );
+        for item in &untruncated {
+            replica.recall_acknowledged_alone(item);
+        }
         self.hold(shell, replica, found.directory, None);
         Some(evidence)
     }
 
     /// Deletes salvaged copies of records that are still in the log. Records are copied aside just
     /// before a truncation, so such a copy remains if, for example, the broker crashed between the
-    /// two steps.
+    /// two steps. Returns the deleted items.
     fn remove_untruncated_salvage(
         &self,
         found: &FoundLog<S::Dir>,
         topic_id: TopicId,
         log: &Log<S::Dir>,
-    ) {
+    ) -> Vec<Item> {
         let (topic, partition) = (&*found.topic, found.partition);
         let mut roots = self.log_dirs.roots();
         let Some((_, root)) = roots.find(|(directory, _)| *directory == found.directory) else {
-            return;
+            return Vec::new();
         };
         match log.remove_redundant_salvage(&root.subdirectory(SALVAGE), topic_id, partition) {
             Ok(forgotten) => {
-                for item in forgotten {
+                for item in &forgotten {
                     info!(target: LOGGER, id = %item.id(), topic, partition,
                           "the salvaged records were never truncated and are still in the log");
                 }
+                forgotten
             }
             Err(cause) => {
                 warn!(target: LOGGER, topic, partition, %cause, "salvaged items could not be listed");
+                Vec::new()
             }
         }
     }
@@ -231,8 +236,10 @@ impl<S: Shell> ReplicaSet<S> {
         } = self;
         let held = held.into_inner().into_iter();
         let held: Vec<_> = held.map(|held| Mutex::new(Some(held))).collect();
+        let now = shell.now();
         let closed = in_parallel(threads, &held, |held| {
-            held.lock().take().is_some_and(close_one::<S>)
+            let held = held.lock().take();
+            held.is_some_and(|held| close_one::<S>(held, now))
         });
         if closed.contains(&false) {
             warn!(target: LOGGER, "some logs could not be closed cleanly; they will be checked at the next start"
@@ -256,7 +263,7 @@ pub(super) fn keeps_all() -> LogConfig {
     }
 }
 
-fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>)) -> bool {
+fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>), now: Now) -> bool {
     let topic = &*location.topic;
     let Some(hosted) = Arc::into_inner(hosted) else {
         warn!(target: LOGGER, topic,
@@ -265,7 +272,18 @@ fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>)) -> bool
         );
         return false;
     };
-    match S::into_partition(hosted).into_log().close() {
+    let mut replica = S::into_partition(hosted);
+    // A log that fails here reports that when it is closed.
+    for outcome in replica.salvage_before_close(now).unwrap_or_default() {
+        if matches!(
+            outcome,
+            SalvageOutcome::OutOfBounds | SalvageOutcome::Failed(_)
+        ) {
+            warn!(target: LOGGER, topic, partition = index, ?outcome,
+                  "unreplicated records that were acknowledged with acks=1 could not be salvaged");
+        }
+    }
+    match replica.into_log().close() {
         Ok(_) => true,
         Err(error) => {
             warn!(target: LOGGER, topic, partition = index, cause = %error, "a log could not be closed");

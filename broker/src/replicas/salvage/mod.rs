@@ -190,6 +190,11 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
+    /// Makes [`Self::run`] compare the index with the files.
+    pub fn request_scan(&self) {
+        self.wake.notify_one();
+    }
+
     /// Runs until `stop` is cancelled. Indexes each newly saved copy of truncated records as it
     /// appears, and every `interval` deletes the copies that exceed their retention limits.
     pub async fn run(

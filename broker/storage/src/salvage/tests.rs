@@ -189,8 +189,6 @@ fn an_item_without_idempotent_batches_does_not_stand_in_for_a_whole_one() {
         ..cause()
     };
     kept(log.salvage_non_idempotent(Offset(0)..Offset(9), &alone, &dir, ALWAYS));
-    let removed = log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
-    assert_eq!(removed, []);
     let whole = kept(log.salvage(Offset(0), &cause(), &dir, ALWAYS));
     assert_eq!(Contents::of(&dir, whole).summarise().unwrap().records, 9);
 }

@@ -1,0 +1,76 @@
+//! Decides which of the records that a leader acknowledged with `acks=1` are salvaged.
+//!
+//! Only memory knows how far they reach. A shutdown therefore salvages the uncommitted ones, and the
+//! next process learns their end from that item and deletes it.
+
+use kuorum_protocol::{BrokerId, Now, Offset};
+use kuorum_storage::salvage::{Item, SalvageOutcome};
+use kuorum_storage::{Dir, LogError};
+
+use super::salvager::{Loss, SalvageReason};
+use super::{Partition, Role};
+
+impl<D: Dir, T> Partition<D, T> {
+    /// Returns the uncommitted records from `first` on that this replica may have acknowledged
+    /// alone. Batches do not record their acks, so others between them are included.
+    #[cfg_attr(feature = "mutations", without(AcknowledgedAloneNotSalvaged => None))]
+    pub(super) fn loss_of_acknowledged(&self, first: Offset) -> Option<Loss> {
+        let (first, end) = (first.max(self.high_watermark), self.acknowledged_alone);
+        (first < end).then_some(Loss {
+            first,
+            unclean_epoch: self.known.leader_epoch,
+            why: SalvageReason::AcknowledgedAlone { end },
+        })
+    }
+
+    /// Tells a replica that a reassignment removes who leads after it. If that broker has fetched all
+    /// that this one acknowledged alone, [`Self::leave_permanently`] need not salvage it.
+    pub fn set_successor(&mut self, successor: Option<BrokerId>) {
+        let has_all = match &self.role {
+            Role::Leader(leader) => leader.followers().any(|(id, progress)| {
+                Some(id) == successor && progress.log_end() >= Some(self.acknowledged_alone)
+            }),
+            Role::Follower(follower) => {
+                Some(follower.leader()) == successor
+                    && Some(follower.leader_epoch()) == self.reconciled_epoch
+            }
+            _ => false,
+        };
+        if has_all {
+            self.acknowledged_alone = Offset::ZERO;
+        }
+    }
+
+    /// Salvages what this replica may have to truncate after its restart. The time limit counts from
+    /// `now`, when the shutdown began to close logs.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub(crate) fn salvage_before_close(
+        &mut self,
+        now: Now,
+    ) -> Result<Vec<SalvageOutcome>, LogError> {
+        let policy = self.salvage_policy;
+        let may_be_deposed = self.known.replicas.len() > 1;
+        let loss = self.loss_of_acknowledged(Offset::ZERO);
+        match (
+            &self.salvager,
+            loss.filter(|_| policy.enable && may_be_deposed),
+        ) {
+            (Some(salvager), Some(loss)) if salvager.has_time(now) => {
+                salvager.set_aside(&mut self.log, &self.identity, policy, loss, now)
+            }
+            (Some(_), Some(_)) => Ok(vec![SalvageOutcome::OutOfBounds]),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Takes over what an earlier process had acknowledged alone, from an `item` whose records are
+    /// still in the log.
+    pub(crate) fn recall_acknowledged_alone(&mut self, item: &Item) {
+        if item.is_acknowledged_alone() {
+            let end = item.complete.then_some(item.end_offset);
+            self.note_acknowledged_alone(end.unwrap_or(self.log.end_offset()));
+        }
+    }
+}
