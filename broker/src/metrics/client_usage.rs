@@ -134,6 +134,16 @@ impl UsageCounter {
         self.record(Failure::now(api, error, message), Severity::Refusal);
     }
 
+    /// Records why a topic was not created for this client, whose response only says that the topic
+    /// is unknown. That response is counted separately.
+    pub fn creation_refused(&self, api: ApiKey, topic: &str, message: Option<&str>) {
+        let failure = Failure {
+            topic: Some((shortened(topic), Uuid::nil())),
+            ..Failure::now(api, ErrorCode::PolicyViolation.name(), message)
+        };
+        (self.usage.lock().refusals).record(failure, Severity::Refusal);
+    }
+
     fn record(&self, failure: Failure, severity: Severity) {
         let counts = ClientCounts {
             failed_requests: 1,
@@ -383,6 +393,18 @@ mod tests {
         );
         assert_eq!(usage.total.failed_requests, 2);
         assert_eq!(usage.last_error.unwrap().error, "NOT_LEADER_OR_FOLLOWER");
+    }
+
+    #[test]
+    fn a_topic_that_may_not_be_created_is_a_refusal_with_its_reason() {
+        let counter = UsageCounter::new(Instant::now());
+        counter.creation_refused(ApiKey::Metadata, "fresh", Some("below the floor"));
+        let image = MetadataImage::default();
+        let usage = counter.usage().report(Duration::ZERO, Timestamp(0), &image);
+        let refusal = &usage.refusals[0];
+        assert_eq!(refusal.topic.as_deref(), Some("fresh"));
+        assert_eq!(refusal.message.as_deref(), Some("below the floor"));
+        assert_eq!(usage.total.failed_requests, 0, "the response is counted");
     }
 
     #[test]

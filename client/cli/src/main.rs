@@ -184,7 +184,7 @@ enum Command {
     /// List, set and delete client quotas
     #[command(subcommand)]
     Quotas(quotas::Quotas),
-    /// Show each client's traffic, throttling and last error, the busiest first
+    /// Show each client's traffic, throttling and last error, the refused ones first
     Clients(clients::Clients),
     /// Show who you are logged in as
     Whoami,

@@ -147,6 +147,11 @@ pub async fn create_missing_topics(
                 cause = result.outcome.message.as_deref().unwrap_or("unknown"),
                 "a client needs a topic that cannot be created"
             );
+            if let Some((usage, api)) = cx.usage.as_ref().zip(cx.api)
+                && result.outcome.code() == ErrorCode::PolicyViolation
+            {
+                usage.creation_refused(api, &result.name, result.outcome.message.as_deref());
+            }
             let code = match result.outcome.code() {
                 ErrorCode::InvalidTopicException => ErrorCode::InvalidTopicException,
                 _ => ErrorCode::UnknownTopicOrPartition,
