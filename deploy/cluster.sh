@@ -31,6 +31,8 @@ security=$CLUSTER_DIR/security
 is_secure() { [ -f "$CLUSTER_DIR/secure" ]; }
 archive=$CLUSTER_DIR-archive
 has_archive() { [ -f "$CLUSTER_DIR/archived" ]; }
+# SET can name another URL, and the last line of a file wins.
+archive_url() { sed -n 's/^archive\.url=//p' "$CLUSTER_DIR"/controller-1/*.properties | tail -n 1; }
 
 die() { printf '%s\n' "$*" >&2; exit 1; }
 # How to call make so that it means this cluster and these programs: what is not as usual must be said each time.
@@ -431,7 +433,7 @@ up() {
 
   Kafka clients:  $(bootstrap)
   Admin API:      $(admins)$login
-  Web page:       $(admins | cut -d, -f1)/$(! has_archive || printf '\n  Archive:        file://%s' "$archive")
+  Web page:       $(admins | cut -d, -f1)/$(! has_archive || printf '\n  Archive:        %s' "$(archive_url)")
 
 Try next:
 $where$first
