@@ -239,6 +239,13 @@ faults-mutations: shells-build ## cases with one fix removed at a time: each tim
 	$(WITHOUT) TermsProveHistory 'stale/snapshots/*'
 	$(WITHOUT) LastReplicaUnchecked 'disk/last-replica/*'
 	$(WITHOUT) LookupsInDeadlines lookups/5s/active
+	$(WITHOUT) LapsedSessionAcknowledges innocent/paused/in-sync/acks-1
+	$(WITHOUT) HandoverIgnoresBacklog innocent/planned/drain/acks-1
+	$(WITHOUT) AcknowledgedAloneNotSalvaged innocent/paused/lagging/acks-1
+	$(WITHOUT) HungDiskAlwaysYields innocent/everywhere/slow-syncs/acks-all
+	$(WITHOUT) ClockJumpExpiresAtOnce innocent/clocks/two-controllers/acks-all
+	$(WITHOUT) UnreadableIsGivenUpAtOnce innocent/brief/unreadable-last-copy/acks-all
+	$(WITHOUT) AbsentDirectoryIsForgotten innocent/brief/volume-missing/acks-all
 	$(CARGO_TEST) --lib -- --ignored $(STORAGE_MUTATIONS) quorum::tests::degraded::mutation_
 
 .PHONY: sim-build suite-build

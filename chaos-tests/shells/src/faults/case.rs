@@ -9,61 +9,14 @@ use kuorum_metadata::config_def::Scope;
 use kuorum_storage::journal::JOURNAL;
 
 use super::archive::cases::{self, ArchiveFault};
+use super::files::FileFault;
 use super::innocent::Innocent;
+use super::role::Role;
 use super::settings::Setting;
 use crate::cluster::{CLIENT_PORT, HTTP_PORT, INTERNAL_PORT, QUORUM_PORT};
 
 /// How long each sync of a hung disk takes.
 const HUNG_SYNC: Duration = Duration::from_secs(20);
-
-/// What a node is doing when the fault begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
-    /// The broker that leads every partition.
-    Leader,
-    Follower,
-    OtherFollower,
-    /// The active controller.
-    Active,
-    Standby,
-    OtherStandby,
-}
-
-impl Role {
-    const ALL: [Self; 6] = [
-        Self::Leader,
-        Self::Follower,
-        Self::OtherFollower,
-        Self::Active,
-        Self::Standby,
-        Self::OtherStandby,
-    ];
-    const DISTINCT: [Self; 4] = [Self::Leader, Self::Follower, Self::Active, Self::Standby];
-
-    fn is_broker(self) -> bool {
-        matches!(self, Self::Leader | Self::Follower | Self::OtherFollower)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::OtherFollower => "follower2",
-            Self::Active => "active",
-            Self::Standby => "standby",
-            Self::OtherStandby => "standby2",
-        }
-    }
-}
-
-/// Damage to one kind of file.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FileFault {
-    pub(super) on_broker: bool,
-    pub(super) kind: String,
-    pub(super) damage: Damage,
-    pub(super) while_running: bool,
-}
 
 /// Which of a node's connections are dropped.
 #[derive(Clone, Copy, Debug)]

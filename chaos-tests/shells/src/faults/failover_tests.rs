@@ -11,8 +11,8 @@ use kuorum_client::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::case::Role;
 use super::lab::{BASELINE_AGE, Baseline, Lab};
+use super::role::Role;
 use super::setup::{MACHINES, simulate};
 use super::workload::{MAX_PAUSE, PAYMENTS, POLL, consumer_config};
 use crate::cluster::{CLIENT_HOST, Machine, SyncTime, bootstrap};

@@ -18,6 +18,15 @@ const BLOCK_BYTES: u64 = 4096;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Files(BTreeMap<String, Vec<u8>>);
 
+/// Damage to one kind of file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileFault {
+    pub(super) on_broker: bool,
+    pub(super) kind: String,
+    pub(super) damage: Damage,
+    pub(super) while_running: bool,
+}
+
 /// The damage to one file.
 #[derive(Debug)]
 pub(super) struct Edit {

@@ -10,10 +10,10 @@ use kuorum_checks::history::Outcome;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::case::{FileFault, Role};
-use super::files::Files;
+use super::files::{FileFault, Files};
 use super::operator::{Operator, SETTLE};
 use super::records::Records;
+use super::role::Role;
 use super::setup::MACHINES;
 use super::workload::{BALANCES, PAYMENTS, TRANSFERS, Workload};
 use crate::cluster::{CONTROLLERS, Cluster, Machine};

@@ -12,6 +12,7 @@ mod lab;
 mod meanwhile;
 mod operator;
 mod records;
+mod role;
 mod settings;
 mod setup;
 mod snapshots;

@@ -7,9 +7,9 @@ use kuorum_client::ProducerRecord;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::case::Role;
 use super::lab::Lab;
 use super::operator::SETTLE;
+use super::role::Role;
 use super::setup::MACHINES;
 use crate::cluster::{CLIENT_HOST, Machine, eventually};
 use crate::firewall::Rule;

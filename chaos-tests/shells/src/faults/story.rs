@@ -17,13 +17,14 @@ use serde_json::json;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::archive;
-use super::case::{Case, Fault, FileFault, Link, Role, Variant};
+use super::case::{Case, Fault, Link, Variant};
 use super::exceptions::{self, Remedy};
-use super::files::{Edit, Files};
+use super::files::{Edit, FileFault, Files};
 use super::innocent::Innocent;
 use super::lab::{Baseline, Lab, PAYMENTS_START};
 use super::meanwhile::Meanwhile;
 use super::operator::SETTLE;
+use super::role::Role;
 use super::settings::{Setting, Values, in_force};
 use super::setup::MACHINES;
 use super::workload::{BALANCES, MAX_PAUSE, PAYMENTS, TRANSFERS};

@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use super::case::Role;
 use super::lab::Lab;
 use super::records::value;
+use super::role::Role;
 use super::workload::{MAX_PAUSE, Workload};
 use crate::cluster::{bootstrap, eventually};
 

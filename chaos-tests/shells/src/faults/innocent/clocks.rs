@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::leaders::Followers;
 use super::{LEADER, Story};
 use crate::cluster::{BROKERS, Machine};
-use crate::faults::case::Role;
+use crate::faults::role::Role;
 use crate::faults::setup::MACHINES;
 use crate::faults::stale_settings::Endangered;
 
@@ -26,7 +26,7 @@ const DELETED: &str = "deleted-by-mistake";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clocks {
     TwoControllers,
-    /// The leader restarts meanwhile, and so has not seen the jump.
+    /// Also the leader's, which restarts meanwhile and so forgets the earlier time.
     TwoControllersAndRestart,
     /// The only controller, and the leader that shares its machine.
     SoleController,
@@ -81,7 +81,8 @@ impl Story<'_> {
         lab.workload.stop().await?;
         let (active, standby) = (lab.machine(Role::Active)?, lab.machine(Role::Standby)?);
         let machines = match clocks {
-            Clocks::TwoControllers | Clocks::TwoControllersAndRestart => vec![active, standby],
+            Clocks::TwoControllers => vec![active, standby],
+            Clocks::TwoControllersAndRestart => vec![active, standby, leader],
             Clocks::SoleController => {
                 self.remove_voters(&[standby, lab.machine(Role::OtherStandby)?])
                     .await?;
