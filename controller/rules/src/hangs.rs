@@ -9,8 +9,6 @@ use kuorum_metadata::image::{MetadataImage, PartitionImage};
 use kuorum_metadata::rpc::condition::{DiskOrders, HangVerdict, SyncStatus};
 use kuorum_protocol::{BrokerId, DirectoryId};
 
-use super::election::effective_min_isr;
-
 type Statuses = BTreeMap<DirectoryId, SyncStatus>;
 
 /// How the brokers' disks respond, and the verdicts on the hung ones.
@@ -82,7 +80,7 @@ impl Hangs {
             partition.isr.contains(&broker)
                 && partition.directory(broker) == Some(directory)
                 && self.members_in_time(image, partition)
-                    < effective_min_isr(image, topic, partition)
+                    < (image.min_insync_replicas(&topic.name)).min(partition.replication_factor())
         })
     }
 
