@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn a_later_time_is_taken_after_six_hours() {
         // Each step has the hour, the confirmed time, and the expected time for expiry.
-        let rows: [(_, &[(u64, i64, i64)]); 7] = [
+        type Step = (u64, i64, i64);
+        let rows: [(_, &[Step]); 7] = [
             ("drift", &[(1, 50, 50), (2, 100, 100), (3, 70, 70)]),
             ("a jump", &[(1, 900, 0), (6, 900, 0), (7, 905, 905)]),
             ("back", &[(1, -900, -900), (2, 0, -900), (8, 0, 0)]),

@@ -105,7 +105,7 @@ impl World {
     /// Sets all clocks, and checks that the brokers follow although they restart in turn.
     fn settle(&mut self, ahead_ms: i64) -> Result<(), Violation> {
         self.machines.fill(ahead_ms);
-        self.note(format!("all clocks are {ahead_ms} ms ahead"));
+        self.note(&format!("all clocks are {ahead_ms} ms ahead"));
         // A wait that is under way ends first, and then the one for this time.
         for _ in 0..=2 * ROUNDS_OF_DELAY + 1 {
             self.round(false);
@@ -122,7 +122,7 @@ impl World {
                 self.tally.jumps += 1;
             }
         }
-        self.note(format!("the clocks are {:?} ms ahead", self.machines));
+        self.note(&format!("the clocks are {:?} ms ahead", self.machines));
     }
 
     /// Lets every broker compare the clocks. One may restart first, while the others run.
@@ -135,7 +135,7 @@ impl World {
                 expiry: None,
             };
             self.tally.restarts += 1;
-            self.note(format!("broker {restarts} restarts"));
+            self.note(&format!("broker {restarts} restarts"));
         }
         for broker in 0..BROKERS {
             let mut controllers = BTreeMap::new();
@@ -184,7 +184,7 @@ impl World {
         Monotonic(self.elapsed - process.started)
     }
 
-    fn note(&mut self, what: String) {
+    fn note(&mut self, what: &str) {
         self.trace.push(format!("{:?}: {what}", self.elapsed));
     }
 }

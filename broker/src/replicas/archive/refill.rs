@@ -196,7 +196,7 @@ impl Download<'_> {
     async fn open(&self, parent: AnyDir) -> Result<Prefix<AnyDir>, Failure> {
         let (plan, now) = (self.plan.clone(), self.archive.clock.now());
         let dir = parent.subdirectory(&name(self.hosted.key()));
-        let open = move || Prefix::open(dir, plan.config, plan.offsets, now);
+        let open = move || Prefix::open(&dir, plan.config, plan.offsets, now);
         let opened = self.hosted.disk_threads().run(open).await;
         opened.map_err(Failure::disk)
     }

@@ -32,7 +32,7 @@ impl<D: Dir> Prefix<D> {
     /// # Errors
     /// `Storage`.
     pub fn open(
-        dir: D,
+        dir: &D,
         config: LogConfig,
         offsets: Range<Offset>,
         now: Now,

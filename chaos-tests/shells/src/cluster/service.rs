@@ -172,7 +172,8 @@ impl Service<'_> {
                 SyncTime::UpTo(slowest_write) => Threads::Borrowed { slowest_write },
             },
         };
-        let controller = Controller::start_in(environment, config, self.clock.clone()).await?;
+        let start = Controller::start_in(environment, config, self.clock.clone());
+        let controller = Box::pin(start).await?;
         let (quorum, active) = (controller.quorum().clone(), controller.active().clone());
         let archive = Box::new(controller.archive().clone());
         self.started(Process::Controller(quorum, active, archive));

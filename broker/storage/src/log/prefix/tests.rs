@@ -77,7 +77,7 @@ fn restored(disk: &SimDir) -> Log<SimDir> {
 
 fn download(disk: &SimDir, source: &Log<SimDir>, until: Offset) -> Option<Prefix<SimDir>> {
     let (dir, now) = (disk.subdirectory("prefix"), Now::default());
-    let mut prefix = Prefix::open(dir, config(), Offset::ZERO..until, now).ok()?;
+    let mut prefix = Prefix::open(&dir, config(), Offset::ZERO..until, now).ok()?;
     while prefix.end_offset() < until {
         (prefix.append(&batch_at(source, prefix.end_offset()), now)).ok()?;
     }
