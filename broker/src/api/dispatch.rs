@@ -325,12 +325,12 @@ impl Service for Dispatch {
                     if !session.has_begun_login {
                         self.services.metrics.logins.admitted(&session.listener);
                     }
-                    if matches!(outcome, Outcome::ReplyAndClose { .. }) {
+                    if let Outcome::ReplyAndClose { reason, .. } = &outcome {
                         let error = ErrorCode::SaslAuthenticationFailed.name();
                         session
                             .listed
                             .usage
-                            .refused(ApiKey::SaslAuthenticate, error, None);
+                            .refused(ApiKey::SaslAuthenticate, error, Some(reason));
                         session.has_begun_login = false;
                     }
                     session.principal = login.principal().clone();
