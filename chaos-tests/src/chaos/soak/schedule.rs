@@ -18,7 +18,7 @@ pub(super) const CONTROLLERS: [i32; 3] = [1, 2, 3];
 /// One round in so many has no fault, so that the operation alone is judged.
 const ROUTINE_EVERY: usize = 4;
 /// A round of overload follows so many others.
-const OVERLOAD_AFTER: usize = 5;
+const OVERLOAD_AFTER: u64 = 5;
 /// The seconds of a burst. After the longer ones, followers leave the ISR.
 const BURST_SECONDS: RangeInclusive<u64> = 5..=15;
 
@@ -149,7 +149,7 @@ pub(super) struct Schedule {
     unused_operations: Vec<Operation>,
     /// Rounds of overload have their own random numbers, and are not counted in `rounds`.
     overload_rng: StdRng,
-    is_overload_due: bool,
+    rounds_until_overload: u64,
     unused_under_overload: Vec<Operation>,
 }
 
@@ -162,7 +162,8 @@ impl Schedule {
             unused_faults: Vec::new(),
             unused_operations: Vec::new(),
             overload_rng: StdRng::seed_from_u64(!seed),
-            is_overload_due: false,
+            // Seed 1 has its first overload last, and seed 2 begins with it.
+            rounds_until_overload: seed.wrapping_add(OVERLOAD_AFTER - 1) % (OVERLOAD_AFTER + 1),
             unused_under_overload: Vec::new(),
         }
     }
@@ -173,11 +174,12 @@ impl Schedule {
     }
 
     pub(super) fn next_round(&mut self) -> Round {
-        if std::mem::take(&mut self.is_overload_due) {
+        if self.rounds_until_overload == 0 {
+            self.rounds_until_overload = OVERLOAD_AFTER;
             return self.overload();
         }
         self.rounds += 1;
-        self.is_overload_due = self.rounds.is_multiple_of(OVERLOAD_AFTER);
+        self.rounds_until_overload -= 1;
         let mut round = Round {
             operation: draw(&mut self.unused_operations, &Operation::ALL, &mut self.rng),
             faults: Vec::new(),
@@ -269,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn eleven_rounds_have_every_fault_and_operation_overload_and_routine() {
+    fn twelve_rounds_have_every_fault_and_operation_overload_and_routine() {
         for seed in 0..200 {
-            let rounds = rounds(seed, 11);
+            let rounds = rounds(seed, 12);
             for kind in FaultKind::ALL {
                 let occurs = rounds.iter().any(|round| round.has(kind));
                 assert!(occurs, "seed {seed}: {kind:?}");
