@@ -185,6 +185,10 @@ impl FetchSize {
     /// for data.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
         if took > parked + TARGET_RESPONSE_TIME {
+            // Halving a limit that a large response did not reach would not shorten the next one.
+            if came >= MIN_FETCH_BYTES {
+                self.bytes = self.bytes.min(came);
+            }
             self.bytes = (self.bytes / 2).max(MIN_FETCH_BYTES).min(self.most);
         } else if took < TARGET_RESPONSE_TIME / 2 && came >= self.bytes / 2 {
             self.bytes = self.bytes.saturating_mul(2).min(self.most);

@@ -516,6 +516,8 @@ fn the_fetch_size_adapts_to_the_link() {
     // expected afterwards.
     for (times, share, millis, then) in [
         (1, 1, 40_000, most / 2),
+        (1, 1_000, 2_000, most / 4),
+        (1, 4, 9_000, most / 32),
         (20, 1, 2_000, MIN_FETCH_BYTES),
         (5, 100, 400, MIN_FETCH_BYTES),
         (5, 1, 1_400, MIN_FETCH_BYTES),
