@@ -13,7 +13,9 @@ use bytes::{BufMut, BytesMut};
 use futures_util::future::join_all;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::INTERNAL;
+use kuorum_metadata::record::Listener;
 use kuorum_protocol::api_key::ApiKey;
+use kuorum_protocol::{BrokerEpoch, BrokerId};
 use kuorum_transport::{CallError, Clock, Connection, Dialing, Instant};
 
 use crate::active::{Active, UnreachableListener};
@@ -67,10 +69,20 @@ async fn probe_all<'a>(image: &'a MetadataImage, network: &dyn Dialing) -> Vec<P
         let for_clients = (broker.listeners.iter()).filter(|listener| listener.name != INTERNAL);
         for_clients.map(move |listener| (broker, listener))
     });
-    let probes = listeners.map(async |(broker, listener)| {
+    let listeners: Vec<_> = listeners.collect();
+    let owners = owners(
+        (listeners.iter()).map(|(broker, listener)| (broker.epoch, broker.id, address(listener))),
+    );
+    let probes = listeners.into_iter().map(async |(broker, listener)| {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
-        let address = format!("{}:{}", listener.host, listener.port);
+        let address = address(listener);
+        let owner = owners[&address];
         let failure = match network.probe(&address, deadline).await {
+            // The address can lead to only one of the two brokers, and a probe would not tell which.
+            _ if owner != broker.id => {
+                let cause = format!("broker {owner} advertises the same address");
+                Some((Step::Connect, cause))
+            }
             Ok(connection) if listener.security_protocol.ends_with("PLAINTEXT") => {
                 let error = request_versions(&connection).await.err();
                 error.map(|error| (Step::Request, format!("connected, but {error}")))
@@ -95,6 +107,23 @@ async fn probe_all<'a>(image: &'a MetadataImage, network: &dyn Dialing) -> Vec<P
         })
     });
     join_all(probes).await.into_iter().flatten().collect()
+}
+
+fn address(listener: &Listener) -> String {
+    format!("{}:{}", listener.host, listener.port)
+}
+
+/// Returns for each address the broker that registered it first.
+fn owners(
+    advertised: impl Iterator<Item = (BrokerEpoch, BrokerId, String)>,
+) -> BTreeMap<String, BrokerId> {
+    let mut advertised: Vec<_> = advertised.collect();
+    advertised.sort();
+    let mut owners = BTreeMap::new();
+    for (_, broker, address) in advertised {
+        owners.entry(address).or_insert(broker);
+    }
+    owners
 }
 
 /// Sends ApiVersions in a version that does not exist. Brokers of every release answer that without
@@ -145,7 +174,6 @@ fn outliers(probes: &[Probe<'_>]) -> Vec<UnreachableListener> {
 #[cfg(test)]
 mod tests {
     use kuorum_protocol::frame::api_versions_fallback;
-    use kuorum_protocol::{BrokerEpoch, BrokerId};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -185,6 +213,15 @@ mod tests {
             let brokers: Vec<i32> = found.iter().map(|listener| listener.broker.0).collect();
             assert_eq!(brokers, expected, "{text}");
         }
+    }
+
+    #[test]
+    fn an_address_of_two_brokers_belongs_to_the_one_that_registered_first() {
+        let advertised = [(9, 1, "a:1"), (5, 2, "a:1"), (7, 3, "a:2")];
+        let advertised = advertised
+            .map(|(epoch, id, address)| (BrokerEpoch(epoch), BrokerId(id), address.to_owned()));
+        let owners = Vec::from_iter(owners(advertised.into_iter()).into_values());
+        assert_eq!(owners, [BrokerId(2), BrokerId(3)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -509,8 +509,9 @@ codes! {
         remedy: "if clients cannot either, correct advertised.listeners, the firewall or the load balancer, and \
             drain the broker until then",
         details: "It connects to every client listener each 5 s, and sends ApiVersions to those without TLS. \
-            This one failed twice, at a step that at least half of the brokers passed. No leader moves, \
-            because clients may see another network.",
+            This one failed twice, at a step that at least half of the brokers passed. An address that \
+            two brokers advertise fails for the one that registered later. No leader moves, because clients \
+            may see another network.",
         causes: &[OutOfFileDescriptors, ConnectionLimitReached],
     }
     ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
