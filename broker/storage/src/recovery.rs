@@ -164,15 +164,21 @@ impl<D: Dir> Recoverer<'_, D> {
         };
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
-            Marked::Damaged => {
-                // The `log-start` file is damaged, so use the checkpointed log start offset, which
-                // may be lower than the true one. Once the log has been flushed, its first segment
-                // corrects that, or deleted records would be reported as lost.
+            Marked::Unreadable if known.recovery_point > Offset::ZERO => {
+                // The checkpoint may be stale, so also use the first segment, as `check_start`
+                // does. Otherwise one failed read would report deleted records as lost.
                 let first = bases(&entries).first().copied();
-                let first = first.filter(|_| known.recovery_point > Offset::ZERO);
                 let start = known.log_start.max(first.unwrap_or_default());
                 START.write(dir, start)?;
                 Some(start)
+            }
+            Marked::Damaged | Marked::Unreadable => {
+                // The `log-start` file is damaged, so use the checkpointed log start offset, which
+                // may be lower than the true one. At worst, recovery then wrongly concludes that
+                // segments are missing, and the replica fetches an intact log from the leader
+                // again.
+                START.write(dir, known.log_start)?;
+                Some(known.log_start)
             }
             Marked::Absent | Marked::Newer { .. } => None,
         };

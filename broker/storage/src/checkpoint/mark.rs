@@ -11,6 +11,7 @@ use kuorum_protocol::Offset;
 use kuorum_protocol::crc::crc32c;
 
 use crate::checkpoint::write_atomically;
+use crate::disk::bad_blocks::ensure_readable;
 use crate::disk::dir::{Dir, DirFile};
 
 const VERSION: u16 = 1;
@@ -43,6 +44,8 @@ pub(crate) enum Marked {
     Absent,
     /// The file is corrupt.
     Damaged,
+    /// The disk failed to read the file.
+    Unreadable,
     /// A newer version of Kuorum wrote the file.
     Newer {
         version: u16,
@@ -75,6 +78,9 @@ impl Mark {
         let Some(bytes) = dir.read_file(self.name)? else {
             return Ok(Marked::Absent);
         };
+        if ensure_readable(&bytes).is_err() {
+            return Ok(Marked::Unreadable);
+        }
         let Some((content, crc)) = bytes.split_last_chunk::<4>() else {
             return Ok(Marked::Damaged);
         };

@@ -40,7 +40,7 @@ impl<D: Dir> Directory<D> {
                 }
             }
             // A power cut can damage the file only until the log's first flush.
-            Marked::Damaged if known.recovery_point.0 > 0 => {
+            Marked::Damaged | Marked::Unreadable if known.recovery_point.0 > 0 => {
                 known.log_start = known.log_start.max(first_segment()?.unwrap_or_default());
                 self.note_rebuilt(dir, START.name);
             }
