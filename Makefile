@@ -244,6 +244,8 @@ faults-mutations: shells-build ## cases with one fix removed at a time: each tim
 	$(WITHOUT) AcknowledgedAloneNotSalvaged innocent/paused/lagging/acks-1
 	$(WITHOUT) HungDiskAlwaysYields innocent/everywhere/slow-syncs/acks-all
 	$(WITHOUT) ClockJumpExpiresAtOnce innocent/clocks/two-controllers/acks-all
+	$(WITHOUT) RestartTrustsOwnClock innocent/clocks/broker-restarts/acks-all
+	$(WITHOUT) ShortageFailsDirectory innocent/brief/descriptors/acks-all
 	$(WITHOUT) UnreadableIsGivenUpAtOnce innocent/brief/unreadable-last-copy/acks-all
 	$(WITHOUT) AbsentDirectoryIsForgotten innocent/brief/volume-missing/acks-all
 	$(CARGO_TEST) --lib -- --ignored $(STORAGE_MUTATIONS) quorum::tests::degraded::mutation_
