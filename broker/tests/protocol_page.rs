@@ -129,6 +129,7 @@ Values such as -1 and 0 in settings and requests mean what they do in Kafka, exc
 | Replica id -2 in Fetch and ListOffsets | Any replica answers, for debugging. | The request is a consumer's. |
 | A current leader epoch below -1 in ListOffsets | It is fenced. | It is not checked, like -1. |
 | `log.retention.ms`, `.minutes` or `.hours` of 0 | It is refused. | It means the same as a topic's `retention.ms=0`. |
+| `retention.bytes=0` | Every segment is deleted. | The active segment stays, [unless its disk is low on space](storage.md#retention). |
 | `log.cleaner.io.max.bytes.per.second=0` | Compaction stalls. | There is no limit. |
 | `max.connections=0` | Only the inter-broker listener accepts connections. | The limit applies to each listener. Set `listener.name.<name>.max.connections` instead. |
 | `max.connections.per.ip=0`, set at runtime | It needs overrides, which may be in the file. | It needs overrides that are set at runtime too. |
