@@ -21,7 +21,8 @@ export default function salvage() {
 
   return () => [
     heading('Salvage', {
-      about: 'Acknowledged records that an election cut off. Brokers keep them for a while, so that you can replay them.',
+      about:
+        'Acknowledged records that an election cut off. Brokers keep them for a while, so that you can replay them.',
     }),
     card(
       all.data ? counted(all.data.items.length, 'item') : 'Items',
