@@ -138,11 +138,12 @@ impl DiskWatch {
         }
     }
 
-    /// Whether another sync would show something: none has just completed in time, and no operation
-    /// is overdue.
+    /// Whether a probe would show something. A directory's sync can be fast while writes hang, so a
+    /// disk is not probed while it has work, or while it is late and may be about to count as hung.
     pub fn needs_probe(&self) -> bool {
-        !self.has_synced_within(CHECKS_UNTIL_PROBE)
-            && self.seen.values().all(|seen| *seen < CHECKS_PER_OPERATION)
+        self.seen.is_empty()
+            && self.status() != SyncStatus::Late
+            && !self.has_synced_within(CHECKS_UNTIL_PROBE)
     }
 
     fn has_synced_within(&self, checks: u32) -> bool {
@@ -266,5 +267,28 @@ mod tests {
         // operation that spans the pause must not make the disk count as hung.
         assert!(!watch.check(&[1], 0));
         assert!(!watch.check(&[], 1));
+    }
+
+    /// A probe that completed between two slow operations kept the disk from counting as hung.
+    #[test]
+    fn only_an_idle_disk_that_is_not_late_is_probed() {
+        // The operation in flight and for how many checks, and whether a probe is due afterwards.
+        type Step = (Option<u64>, u32);
+        let rows: [(&[Step], bool); 5] = [
+            (&[(None, 4)], true),
+            (&[(Some(1), 4)], false),
+            (&[(Some(1), 12), (Some(2), 1)], false),
+            (&[(Some(1), 12), (None, 1)], false),
+            (&[(Some(1), 25), (None, 1)], true),
+        ];
+        for (steps, expected) in rows {
+            let mut watch = DiskWatch::default();
+            for (operation, checks) in steps {
+                for _ in 0..*checks {
+                    watch.check(operation.as_slice(), 0);
+                }
+            }
+            assert_eq!(watch.needs_probe(), expected, "{steps:?}");
+        }
     }
 }
