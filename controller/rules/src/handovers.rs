@@ -1,7 +1,7 @@
 //! Planned changes of leader: preferred elections, drains, shutdowns and reassignments. The leader
 //! is asked to hold `acks=1` writes, and the change follows when it has named the successor.
 //!
-//! Invariant: every change that [`election::await_successor`] delays leads to a hold. The holds are
+//! Invariant: every change that `election::await_successor` delays leads to a hold. The holds are
 //! therefore derived from the same rules, by running them as if no leader were awaited.
 
 use std::collections::BTreeSet;

@@ -17,7 +17,7 @@ use super::hangs::Hangs;
 use super::links::Links;
 use super::stalls::Stalls;
 
-/// A disk is slow if its syncs take at least this long, and [`SLOW_FACTOR`] times as long as those
+/// A disk is slow if its syncs take at least this long, and `SLOW_FACTOR` times as long as those
 /// of the other brokers. Load slows all replicas' disks, whereas a fault slows one.
 pub const SLOW_SYNC_MS: u64 = 100;
 const SLOW_FACTOR: u64 = 5;
