@@ -239,6 +239,12 @@ async fn what_an_unclean_election_cut_off_comes_back_once() {
     let after = counts(&bootstrap, TOPIC, 0..2_100).await;
     assert!(after.values().all(|count| *count == 1), "{after:?}");
 
+    // A broker refuses a batch that is larger than a segment.
+    let configs = [("segment.bytes", "2000")];
+    let created = admin.create_topic("small-segments", 1, &configs).await;
+    created.expect("a topic");
+    assert_eq!(api.replay(&item.id, "small-segments").await.replayed, 500);
+
     let story = InPieces {
         cluster: &cluster,
         admin: &admin,

@@ -437,7 +437,8 @@ impl ReplayTask {
         let topic = image
             .topic_by_id(self.target)
             .ok_or_else(|| StepError::Fatal("the target was deleted".to_owned()))?;
-        let largest = image.effective_topic_config(&topic.name).max_message_bytes;
+        let config = image.effective_topic_config(&topic.name);
+        let largest = config.max_message_bytes.min(config.segment_bytes);
         Ok(usize::try_from(largest).unwrap_or(0).min(PAGE_BYTES))
     }
 
