@@ -23,6 +23,24 @@ struct Coordinator {
     partitions: &'static [i32],
     /// The number of list requests received.
     lists: AtomicUsize,
+    /// The number of requests for the group named `moved`.
+    moved: AtomicUsize,
+}
+
+impl Coordinator {
+    /// Refuses the group `gone` always, and `moved` for two of every three requests.
+    fn refusal(&self, request: &Value) -> Option<RpcError> {
+        let code = match request["group"].as_str()? {
+            "gone" => ErrorCode::NotCoordinator,
+            "moved" => match self.moved.fetch_add(1, Ordering::Relaxed) % 3 {
+                0 => ErrorCode::NotCoordinator,
+                1 => ErrorCode::CoordinatorLoadInProgress,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        Some(RpcError::new(code, "its coordinator is changing"))
+    }
 }
 
 #[derive(Deserialize)]
@@ -57,7 +75,13 @@ async fn list(
     Json(json!({ "items": items, "partitions": coordinator.partitions, "unreachable_brokers": [] }))
 }
 
-async fn describe(Json(asked): Json<Value>) -> Json<Reply<Value>> {
+async fn describe(
+    State(coordinator): State<Arc<Coordinator>>,
+    Json(asked): Json<Value>,
+) -> Json<Reply<Value>> {
+    if let Some(refusal) = coordinator.refusal(&asked) {
+        return Json(Reply::Err(refusal));
+    }
     let mut detail = group(asked["group"].as_str().unwrap());
     let more = json!({ "protocol": "range", "member_details": [], "partitions": [], "unreachable_brokers": [] });
     detail
@@ -67,8 +91,15 @@ async fn describe(Json(asked): Json<Value>) -> Json<Reply<Value>> {
     Json(Reply::Ok(detail))
 }
 
-async fn change(headers: HeaderMap, Json(asked): Json<Value>) -> Json<Reply<Value>> {
+async fn change(
+    State(coordinator): State<Arc<Coordinator>>,
+    headers: HeaderMap,
+    Json(asked): Json<Value>,
+) -> Json<Reply<Value>> {
     assert_eq!(headers[HEADER_CLUSTER_ID], CLUSTER);
+    if let Some(refusal) = coordinator.refusal(&asked) {
+        return Json(Reply::Err(refusal));
+    }
     Json(match asked["group"].as_str() {
         Some("busy") => Reply::Err(RpcError::new(ErrorCode::NonEmptyGroup, "reader is in it")),
         _ if asked["to"].is_null() => Reply::Ok(Value::Null),
@@ -109,11 +140,11 @@ async fn groups_are_one_list_and_a_group_in_use_is_not_changed() {
     assert_eq!(names(&page(&cluster, "").await), Vec::<&str>::new());
     let coordinators = [(&["a", "busy", "d"][..], &[0, 2][..]), (&["c", "e"], &[1])].map(
         |(groups, partitions)| {
-            let lists = AtomicUsize::new(0);
             Arc::new(Coordinator {
                 groups,
                 partitions,
-                lists,
+                lists: AtomicUsize::new(0),
+                moved: AtomicUsize::new(0),
             })
         },
     );
@@ -185,6 +216,7 @@ async fn groups_are_one_list_and_a_group_in_use_is_not_changed() {
             "NON_EMPTY_GROUP",
         ),
         (Method::DELETE, "/busy", None, 409, "NON_EMPTY_GROUP"),
+        (Method::GET, "/gone", None, 503, "NOT_COORDINATOR"),
         (
             Method::PUT,
             "/a/offsets",
@@ -213,4 +245,12 @@ async fn groups_are_one_list_and_a_group_in_use_is_not_changed() {
     }
     let deleted = ask(Method::DELETE, "/a", None).await;
     assert_eq!(deleted.status().as_u16(), 204);
+    for (method, path, body, status) in [
+        (Method::GET, "/moved", None, 200),
+        (Method::PUT, "/moved/offsets", to("offset", Some(5)), 200),
+        (Method::DELETE, "/moved", None, 204),
+    ] {
+        let response = ask(method.clone(), path, body).await;
+        assert_eq!(response.status().as_u16(), status, "{method} {path}");
+    }
 }

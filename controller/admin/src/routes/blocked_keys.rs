@@ -10,6 +10,7 @@ use kuorum_metadata::acl::{Operation, Resource};
 use kuorum_metadata::rpc::internal::UnblockAction;
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::groups;
 use crate::Admin;
 use crate::auth::access::Access;
 use crate::http::context::Json;
@@ -58,8 +59,8 @@ async fn unblock(
     if let Some(topic) = &keys.topic {
         access.require(Operation::Read, Resource::topic(topic))?;
     }
+    let detail = groups::describe(admin, group).await?;
     let (image, client) = (admin.quorum.image(), &admin.broker_client);
-    let detail = client.group(&image, group).await?;
     if detail.group.share.is_none() {
         let detail = format!("group {group:?} is not a share group, so it has no blocked keys");
         return Err(ApiError::kafka(ErrorCode::InvalidRequest, detail));

@@ -1,15 +1,49 @@
-//! Paginated lists of groups and transactions, gathered from their coordinators. Each response
-//! lists the brokers that did not respond.
+//! Requests to the coordinators of groups and transactions. A list is gathered from all of them,
+//! and names the brokers that did not respond.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use kuorum_admin_api::{MAX_PAGE_SIZE, Page, PageQuery};
 use kuorum_controller_core::broker_client::Coordinated;
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::ListQuery;
+use kuorum_protocol::error_code::ErrorCode;
 
 use crate::Admin;
 use crate::http::pagination::{after, page};
 use crate::http::problem::{ApiError, ProblemCode};
+
+/// How long a request is retried while its coordinator moves or loads.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Runs `request` with the current metadata, and again while the coordinator moves or loads.
+///
+/// Controllers and brokers apply a change of leader at different times, so after every election
+/// the broker that this controller picks can refuse for a moment.
+pub(crate) async fn call<T, F: Future<Output = Result<T, RpcError>>>(
+    admin: &Admin,
+    request: impl Fn(Arc<MetadataImage>) -> F,
+) -> Result<T, RpcError> {
+    let deadline = admin.clock.now().monotonic + MOVE_TIMEOUT;
+    loop {
+        match request(admin.quorum.image()).await {
+            Err(error) if is_moving(&error) && admin.clock.now().monotonic < deadline => {}
+            result => return result,
+        }
+        admin.clock.sleep(RETRY_BACKOFF).await;
+    }
+}
+
+fn is_moving(error: &RpcError) -> bool {
+    matches!(
+        ErrorCode::from(error.code),
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress
+    )
+}
 
 /// A page of groups or transactions. It also lists the brokers and coordinator partitions that
 /// could not be queried, because their items may be missing from the page.

@@ -5,13 +5,14 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{
-    Group, GroupDetail, GroupLags, GroupPage, GroupQuery, LagQuery, NameQuery, OffsetsReset,
-    PartitionOffset, ResetOffsets, ResetTo, moment,
+    Group, GroupDetail, GroupLags, GroupPage, GroupQuery, LagQuery, NameQuery, OffsetReset,
+    OffsetsReset, PartitionOffset, ResetOffsets, ResetTo, moment,
 };
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::rpc::RpcError;
@@ -121,9 +122,7 @@ pub(crate) async fn get(
     Path(group): Path<String>,
     _: Query<NoParameters>,
 ) -> Result<Json<GroupDetail>, ApiError> {
-    let image = admin.quorum.image();
-    let found = admin.broker_client.group(&image, &group).await;
-    let mut detail = found.map_err(refused)?;
+    let mut detail = describe(&admin, &group).await.map_err(refused)?;
     detail
         .partitions
         .retain(|it| access.may_describe_topic(&it.topic));
@@ -146,6 +145,11 @@ pub(crate) async fn get(
     Ok(Json(detail))
 }
 
+pub(super) async fn describe(admin: &Admin, group: &str) -> Result<GroupDetail, RpcError> {
+    let request = async |image: Arc<_>| admin.broker_client.group(&image, group).await;
+    coordinated::call(admin, request).await
+}
+
 /// Resets the offsets of a group without members. With `dry_run`, only returns the new offsets.
 /// The caller also needs READ on each topic.
 #[utoipa::path(put, operation_id = "resetGroupOffsets", tag = "groups", path = "/api/v1/groups/{group}/offsets", params(("group" = String, Path)),
@@ -166,8 +170,6 @@ pub(crate) async fn reset(
             |detail| ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/value");
         reset.value = time.transpose().map_err(invalid)?;
     }
-    let image = admin.quorum.image();
-    let cluster_id = &admin.quorum.identity().cluster_id;
     for chosen in reset.topics.iter().flatten() {
         access.require(Operation::Read, Resource::topic(&chosen.topic))?;
     }
@@ -178,11 +180,7 @@ pub(crate) async fn reset(
             dry_run: true,
             ..reset.clone()
         };
-        let items = admin
-            .broker_client
-            .reset_group(&image, cluster_id, &group, &preview)
-            .await;
-        for item in items.map_err(refused)? {
+        for item in send_reset(&admin, &group, &preview).await? {
             access.require_as(
                 Operation::Read,
                 Resource::topic(&item.topic),
@@ -190,11 +188,7 @@ pub(crate) async fn reset(
             )?;
         }
     }
-    let changed = admin
-        .broker_client
-        .reset_group(&image, cluster_id, &group, &reset)
-        .await;
-    let items = changed.map_err(refused)?;
+    let items = send_reset(&admin, &group, &reset).await?;
     let dry_run = reset.dry_run;
     if !dry_run {
         tracing::info!(target: LOGGER, group, to = ?reset.to, "a consumer group was reset on request");
@@ -204,6 +198,16 @@ pub(crate) async fn reset(
         dry_run,
         items,
     }))
+}
+
+async fn send_reset(
+    admin: &Admin,
+    group: &str,
+    reset: &ResetOffsets,
+) -> Result<Vec<OffsetReset>, ApiError> {
+    let (client, cluster_id) = (&admin.broker_client, &admin.quorum.identity().cluster_id);
+    let request = async |image: Arc<_>| client.reset_group(&image, cluster_id, group, reset).await;
+    coordinated::call(admin, request).await.map_err(refused)
 }
 
 fn check(reset: &ResetOffsets) -> Result<(), ApiError> {
@@ -269,13 +273,9 @@ pub(crate) async fn delete(
     State(admin): State<Admin>,
     Path(group): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let image = admin.quorum.image();
-    let cluster_id = &admin.quorum.identity().cluster_id;
-    let deleted = admin
-        .broker_client
-        .delete_group(&image, cluster_id, &group)
-        .await;
-    deleted.map_err(refused)?;
+    let (client, cluster_id) = (&admin.broker_client, &admin.quorum.identity().cluster_id);
+    let request = async |image: Arc<_>| client.delete_group(&image, cluster_id, &group).await;
+    coordinated::call(&admin, request).await.map_err(refused)?;
     tracing::info!(target: LOGGER, group, "a consumer group was deleted on request");
     Ok(StatusCode::NO_CONTENT)
 }

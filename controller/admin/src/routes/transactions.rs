@@ -4,6 +4,8 @@
 //! Invariant: a transaction is aborted by its coordinator, in all partitions. It is aborted in a
 //! single partition only if no coordinator tracks it there.
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -101,8 +103,8 @@ pub(crate) async fn get(
     Path(id): Path<String>,
     _: Query<NoParameters>,
 ) -> Result<Json<TransactionDetail>, ApiError> {
-    let image = admin.quorum.image();
-    let mut detail = admin.broker_client.transaction(&image, &id).await?;
+    let request = async |image: Arc<_>| admin.broker_client.transaction(&image, &id).await;
+    let mut detail = coordinated::call(&admin, request).await?;
     detail
         .topics
         .retain(|it| access.may_describe_topic(&it.topic));
@@ -120,12 +122,9 @@ pub(crate) async fn abort(
     State(admin): State<Admin>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let image = admin.quorum.image();
-    let cluster_id = &admin.quorum.identity().cluster_id;
-    admin
-        .broker_client
-        .abort_transaction(&image, cluster_id, &id)
-        .await?;
+    let (client, cluster_id) = (&admin.broker_client, &admin.quorum.identity().cluster_id);
+    let request = async |image: Arc<_>| client.abort_transaction(&image, cluster_id, &id).await;
+    coordinated::call(&admin, request).await?;
     tracing::info!(
         target: LOGGER,
         transactional_id = id,

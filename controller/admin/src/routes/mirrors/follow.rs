@@ -16,6 +16,7 @@ use crate::auth::access::Access;
 use crate::http::context::Json;
 use crate::http::extract::{Body, Path};
 use crate::http::problem::{ApiError, ProblemCode};
+use crate::routes::groups;
 
 /// Long enough for three rounds.
 const COPY_TIMEOUT: Duration = Duration::from_secs(18);
@@ -44,7 +45,7 @@ pub(crate) async fn follow(
         let switch = image
             .mirror(&name)
             .and_then(|it| image.group_switch(it, group));
-        match admin.broker_client.group(&image, group).await {
+        match groups::describe(&admin, group).await {
             Ok(found) if found.group.members > 0 => {
                 let why = format!("group {group:?} has members in this cluster: stop them first");
                 return Err(ApiError::new(ProblemCode::MirrorConflict, why));
