@@ -50,6 +50,7 @@ use crate::coordinators::services::CoordinatorServices;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
+use crate::replicas::assign_directories::Placements;
 use crate::replicas::disk_condition::stays_hung;
 use crate::replicas::repair::Repairer;
 use crate::tls::Certificates;
@@ -64,6 +65,7 @@ const FLUSH_THREADS: usize = 8;
 pub struct Broker {
     services: Arc<BrokerServices>,
     addresses: String,
+    placements: Arc<Placements>,
     /// Closes the listeners.
     close_listeners: CancellationToken,
     /// Stops the background tasks.
@@ -224,6 +226,7 @@ impl Broker {
             network,
             (&supervisor, &stop),
         );
+        let placements = Arc::clone(&replicas.placements);
         let coordinators = CoordinatorServices::new(&config, &clock, &cluster, &replicas.manager);
         let services = Arc::new(BrokerServices::new(
             &config,
@@ -300,6 +303,7 @@ impl Broker {
         Ok(Self {
             services,
             addresses,
+            placements,
             close_listeners,
             stop,
             lifecycle,
@@ -345,6 +349,7 @@ impl Broker {
     /// Shuts down gracefully: hands over leadership, then closes the listeners, then the logs.
     /// If a disk hangs, the logs are left as by a crash.
     pub async fn stop(mut self) {
+        self.placements.flush().await;
         self.supervisor.start_shutdown();
         // Ignore join errors: task failures have already been reported.
         let _ = (&mut self.lifecycle).await;

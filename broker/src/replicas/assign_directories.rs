@@ -15,10 +15,10 @@ use std::time::Duration;
 use kuorum_metadata::rpc::AssignDirectoriesRequest;
 use kuorum_protocol::{DirectoryId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::cluster::{ControllerClient, Membership};
 use crate::replicas::replica_manager::ReplicaManager;
@@ -31,6 +31,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// disk busy. The delay is safe, because no acknowledged data depends on these syncs.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
+/// How long a shutdown waits for the assignments that are still queued.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.
 const MAX_ASSIGNMENTS: usize = 200;
 
@@ -42,13 +44,32 @@ pub type Placement = (TopicId, PartitionIndex, DirectoryId);
 pub struct Placements {
     waiting: Mutex<HashMap<(TopicId, PartitionIndex), DirectoryId>>,
     wake: Notify,
+    /// Whether an assignment is queued or in flight.
+    is_pending: watch::Sender<bool>,
+    /// Ends the linger for good.
+    flushing: CancellationToken,
 }
 
 impl Placements {
     /// Queues a report that the replica is in `directory`.
     pub fn push(&self, topic_id: TopicId, index: PartitionIndex, directory: DirectoryId) {
-        self.waiting.lock().insert((topic_id, index), directory);
+        let mut waiting = self.waiting.lock();
+        waiting.insert((topic_id, index), directory);
+        self.is_pending.send_replace(true);
         self.wake.notify_one();
+    }
+
+    /// Reports the queued assignments at once, and waits for the controllers' response.
+    ///
+    /// A broker that stops may next start without its volume. The controllers wait for that volume
+    /// only if they know that a replica is on it.
+    pub async fn flush(&self) {
+        self.flushing.cancel();
+        let mut is_pending = self.is_pending.subscribe();
+        let reported = is_pending.wait_for(|is_pending| !is_pending);
+        if timeout(FLUSH_TIMEOUT, reported).await.is_err() {
+            warn!("the directories of new replicas will be reported after the next start");
+        }
     }
 
     /// Waits until a replica's log directory is queued for reporting. Then waits until no further
@@ -58,14 +79,17 @@ impl Placements {
         let at_last = Instant::now() + MAX_LINGER;
         while Instant::now() < at_last {
             let until = at_last.min(Instant::now() + LINGER);
-            if timeout_at(until, self.wake.notified()).await.is_err() {
+            let next = self.flushing.run_until_cancelled(self.wake.notified());
+            if self.flushing.is_cancelled() || timeout_at(until, next).await.is_err() {
                 return;
             }
         }
     }
 
+    /// Returns the next batch to report. The previous one must be acknowledged or put back.
     fn take(&self) -> Vec<Placement> {
         let mut waiting = self.waiting.lock();
+        self.is_pending.send_replace(!waiting.is_empty());
         let keys: Vec<_> = waiting.keys().take(MAX_ASSIGNMENTS).copied().collect();
         keys.into_iter()
             .filter_map(|key| {
@@ -167,6 +191,28 @@ mod tests {
                 "one every {every} ms: {took:?}"
             );
             assert!(!placements.take().is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flush_ends_the_linger_and_waits_for_the_response() {
+        let round_trip = Duration::from_millis(10);
+        for (response_time, flushed_after) in
+            [(round_trip, round_trip), (MAX_LINGER, FLUSH_TIMEOUT)]
+        {
+            let (placements, began) = (Placements::default(), Instant::now());
+            push(&placements, 0);
+            let sender = async {
+                placements.settle().await;
+                while !placements.take().is_empty() {
+                    tokio::time::sleep(response_time).await;
+                }
+            };
+            let flush = async {
+                placements.flush().await;
+                began.elapsed()
+            };
+            assert_eq!(tokio::join!(sender, flush).1, flushed_after);
         }
     }
 }

@@ -65,8 +65,8 @@ pub(crate) struct ReplicaServices {
     pub salvage: Arc<Salvage>,
     #[cfg(test)]
     pub fetchers: Arc<Fetchers>,
+    pub placements: Arc<Placements>,
     proposals: Arc<IsrProposals>,
-    placements: Arc<Placements>,
     dialer: BrokerDialer,
     clock: Clock,
     metrics: Arc<Metrics>,

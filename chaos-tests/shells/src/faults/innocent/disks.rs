@@ -24,6 +24,7 @@ const SHORTAGE: Duration = Duration::from_millis(2_500);
 const READ_ERRORS: Duration = Duration::from_secs(2);
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const EXPIRING: &str = "expiring";
+const YOUNG: &str = "young";
 
 /// Which replicas of a partition cannot be read.
 #[derive(Clone, Copy, Debug)]
@@ -142,6 +143,16 @@ impl Story<'_> {
     pub(super) async fn volume_missing(&self) -> Result<()> {
         let broker = Machine::Broker(LEADER);
         self.leave_one_replica().await?;
+        // The broker stops before it would report these replicas' directories by itself.
+        let topic = json!({ "name": YOUNG, "partitions": BROKERS.len(), "replication_factor": 1 });
+        self.operator.post("/topics", &topic).await?;
+        eventually(SETTLE, async || {
+            let entries = self.cluster.data(broker).list()?;
+            ensure!(entries.iter().any(|entry| entry.name.starts_with(YOUNG)));
+            Ok(())
+        })
+        .await
+        .context("not-applied: the broker has no replica of the new topic")?;
         self.cluster.stop(broker).await?;
         let volume = self.cluster.node(broker).disk.clone();
         self.lab.restore(broker, &Files::default())?;
