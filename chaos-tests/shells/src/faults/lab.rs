@@ -168,9 +168,15 @@ impl Lab {
                 }
                 let files = self.files(machine)?;
                 for (kind, paths) in files.kinds() {
-                    let applies = |it: &Damage| {
+                    // A deleted segment never changes. An earlier file of its name is another
+                    // segment, which a case cannot count on meeting again.
+                    let earlier = match kind.ends_with(".deleted") {
+                        true => &[][..],
+                        false => &earlier,
+                    };
+                    let applies = |damage: &Damage| {
                         !files
-                            .plan(&paths, *it, &earlier, &self.cluster.random)
+                            .plan(&paths, *damage, earlier, &self.cluster.random)
                             .is_empty()
                     };
                     found.extend(
