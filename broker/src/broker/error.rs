@@ -11,8 +11,8 @@ use crate::cluster::controller_client::ForeignCluster;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(
-        "{path} is not formatted; run: kuorum-broker format --config FILE --cluster-id ID, with the id that the \
-         controllers were formatted with"
+        "{path} is not formatted. If its volume is not mounted, mount it. For a new disk, run: kuorum-broker \
+         format --config FILE --cluster-id ID, with the id that the controllers were formatted with"
     )]
     Unformatted { path: String },
     #[error(

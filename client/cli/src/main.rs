@@ -215,7 +215,7 @@ enum Command {
     Mirrors(mirrors::Mirrors),
     /// List or follow cluster events
     Events(events::Events),
-    /// Show, export, replay and delete records truncated after an unclean election
+    /// Show, export, replay and delete records that a replica truncated after an election
     #[command(subcommand)]
     Salvage(salvage::Salvage),
     /// Show the cluster's health, its controllers and its brokers

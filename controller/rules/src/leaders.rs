@@ -82,7 +82,8 @@ fn preferred(
     if !partition.preferred_leader().is_some_and(may_take_over) {
         return Err(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
-            "the leader has not confirmed that the preferred leader has every record acknowledged with acks=1; try again when it has caught up",
+            "the leader has not confirmed that the preferred leader has every record \
+             acknowledged with acks=1; try again when it has caught up",
         ));
     }
     Ok(change)

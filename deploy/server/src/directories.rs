@@ -67,8 +67,8 @@ pub(crate) fn prepare(settings: &Settings) -> Result<()> {
         ),
         (None, Some(empty)) => ensure!(
             settings.cluster_id.is_some() || settings.generates_cluster_id,
-            "{} is not formatted. For a new node, set CLUSTER_ID to the same id on all nodes, or run `kuorum-server \
-             format` once",
+            "{} is not formatted. If its volume is not mounted, mount it. For a new node, set CLUSTER_ID to the \
+             same id on all nodes, or run `kuorum-server format` once",
             empty.display()
         ),
         // No directory is readable. Fall through to `format`, which reports that error.

@@ -33,7 +33,8 @@ impl Checker for DeposedLeadersHold {
                 has_session: true,
             } if self.deposed.get(&(*partition, *broker)) >= Some(leader_epoch) => {
                 return Err(format!(
-                    "partition {partition}: broker {broker} acknowledged offset {last} after epoch {leader_epoch} had ended"
+                    "partition {partition}: broker {broker} acknowledged offset {last} \
+                     after epoch {leader_epoch} had ended"
                 ));
             }
             _ => {}

@@ -36,7 +36,8 @@ impl Checker for HandoversLoseNothing {
                 });
                 if let Some((_, offset, epoch)) = lost {
                     return Err(format!(
-                        "partition {partition}: broker {} took over from broker {} without offset {offset}, which was acknowledged in epoch {epoch}",
+                        "partition {partition}: broker {} took over from broker {} without offset \
+                         {offset}, which was acknowledged in epoch {epoch}",
                         successor.broker, leader.broker
                     ));
                 }

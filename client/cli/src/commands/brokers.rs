@@ -112,8 +112,8 @@ async fn set_draining(
     }
     match (broker.draining, broker.leaders) {
         (true, 1..) => note(&format!(
-            "no other replica in sync could lead {} yet: they move when one can, and has fetched the \
-             records written with acks=1",
+            "{} will move as soon as another replica is in sync and has every record written \
+             with acks=1",
             counted(broker.leaders as u64, "partition", "partitions")
         )),
         (false, _) => note(

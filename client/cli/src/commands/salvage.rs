@@ -29,7 +29,7 @@ const CHUNK: u64 = 4 * 1024 * 1024;
 /// saved records that could not be listed.
 const INCOMPLETE_HINT: &str = "there may be more";
 
-/// Show, export, replay and delete records truncated after an unclean election
+/// Show, export, replay and delete records that a replica truncated after an election
 #[derive(Debug, Subcommand)]
 pub(crate) enum Salvage {
     /// List salvaged items

@@ -72,8 +72,9 @@ codes! {
     LostRecords = "LOST_RECORDS", Critical, Cluster {
         meaning: "these offsets were damaged or missing on every replica, and consumers skip them",
         remedy: "write the records again if you have them, then remove the file to clear this",
-        details: "Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the damage may \
-            have them. See [repairs](repair.md).",
+        details: "The file may hold the only copy of those bytes, so move it out of the log directory rather than \
+            delete it. Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the damage \
+            may have the records. See [repairs](repair.md).",
     }
     CommittedRecordsTruncated = "COMMITTED_RECORDS_TRUNCATED", Critical, Cluster {
         meaning: "a replica has truncated records that were or may have been committed, without an unclean \
@@ -232,17 +233,19 @@ codes! {
     SlowDisk = "SLOW_DISK", Warning, Cluster {
         meaning: "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for it",
         remedy: "check the disk and what else uses it; until it is repaired, stop that broker or move its \
-            replicas away",
+            replicas away. If every broker is named, stop none, and repair the storage that they share",
         details: "For most of the last 30 s, its syncs took over 100 ms and five times as long as the others', or \
             over 1 s if no other is writing. Or it [hangs and stays online](controller.md#a-hung-disk). \
             Draining does not help, because writes wait for a drained broker too.",
         alert: Some("KuorumSlowDisk"),
+        causes: &[OutOfFileDescriptors],
     }
     DamagedLogs = "DAMAGED_LOGS", Warning, Cluster {
         meaning: "part of a replica's log is damaged or missing, and is not served",
         remedy: "the broker repairs it from the other replicas: make sure that they run and that it can reach \
             their `http.listener`, and check its disk",
-        details: "See [repairs](repair.md).",
+        details: "See [repairs](repair.md), and [what to do without another \
+            copy](repair.md#unreadable-bytes-of-a-last-copy).",
     }
     ConnectionLimitReached = "CONNECTION_LIMIT_REACHED", Warning, Cluster {
         meaning: "a listener has reached its connection limit, so new clients hang",
@@ -534,9 +537,11 @@ codes! {
     ClockSkew = "CLOCK_SKEW", Notice, Cluster {
         meaning: "clocks disagree or have jumped forward; after six hours, brokers expire records and offsets by \
             the time that most controllers have",
-        remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks before you restart any",
-        details: "Every clock is shown by its distance from the time by which most brokers expire data; up to a \
-            minute shows as 0. Any of them may be the right one. A broker that [keeps an earlier \
+        remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks within six hours; restart \
+            no node before that",
+        details: "The note shows how far each node's clock is ahead or behind. The reference is the time that most \
+            brokers use for retention, and a difference below a minute shows as 0. Any of the clocks may be the \
+            right one. A broker that [keeps an earlier \
             time](faults.md#clocks) also shows that time, and for how long it keeps it.",
     }
     LogBlocked = "LOG_BLOCKED", Notice, Cluster {
@@ -557,7 +562,8 @@ codes! {
         remedy: "replay or export the items that you need with `kuorum salvage`, then delete them; to lose no \
             record, produce with acks=all",
         details: "The note ends when the items are deleted or expire. Records that were not salvaged are reported \
-            until their broker restarts. See [what is salvaged](how-to-a-power-cut.md#records-acknowledged-with-acks1).",
+            until their broker restarts. See [what is \
+            salvaged](how-to-a-power-cut.md#records-acknowledged-with-acks1).",
     }
     FilesSetAside = "FILES_SET_ASIDE", Notice, Cluster {
         meaning: "a broker cut damaged bytes from a log when it started",

@@ -24,7 +24,7 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
         };
         let leader = leader_at(cx, &cut)
             .filter(|_| !cut.by_mirror)
-            .map(|id| format!(", to follow broker {id}"))
+            .map(|id| format!(", which the new leader {id} lacked"))
             .unwrap_or_default();
         let detail = format!("offsets {first} to {last} on broker {broker}{leader} ({fate})");
         Some(Item::partition(&topic.name, cut.partition).detail(detail))
