@@ -130,8 +130,8 @@ pub struct PointPartition {
     pub leader_epoch: LeaderEpoch,
     pub remote: Option<RemoteLog>,
     pub tails: Vec<TailRange>,
-    /// Set if the partition had no leader: the time of the earlier point whose contents it has, or
-    /// zero if no point had it.
+    /// Set if the partition had no leader: the time of the earlier point from which the partition's
+    /// contents were taken, or zero if no earlier point had the partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Timestamp>,
 }
@@ -282,8 +282,8 @@ impl Store {
 
     /// Returns the URL of each prefix that a point under `prefix` with this `image` may need.
     ///
-    /// A cluster also copies what its earlier points need of its sources, so the newest point's
-    /// locations replace theirs.
+    /// A cluster also copies the objects that its earlier points need from its source archives, so
+    /// the newest point's locations replace the locations in the earlier points.
     pub async fn locations(
         &self,
         prefix: &str,

@@ -75,7 +75,7 @@ struct Shared {
     clock: Clock,
     counters: Arc<Counters>,
     locations: Mutex<Locations>,
-    /// By URL, and by whether they have the source's settings.
+    /// The buckets, keyed by URL and by whether they use the `archive.source.*` settings.
     buckets: Mutex<BTreeMap<(String, bool), Arc<Bucket>>>,
     cache: Mutex<LruCache<ObjectRef, Bytes>>,
 }
@@ -137,8 +137,8 @@ impl Store {
         }
     }
 
-    /// Returns a handle whose reads outlast throttling and short outages, for work that would
-    /// otherwise have to start again.
+    /// Returns a handle whose reads are retried through throttling and short outages, for work that
+    /// would otherwise have to start again.
     pub fn with_retries(&self) -> Self {
         Self {
             retries: true,

@@ -95,7 +95,7 @@ impl PartitionCheck<'_> {
         Ok(())
     }
 
-    /// Names the lost copy of a manifest that can still be read from its other copy.
+    /// Reports a manifest copy that is lost while the manifest's other copy is still readable.
     async fn check_copies(&self, store: &Store, manifest: &ObjectRef) -> Result<()> {
         let [first, second] = manifest_copies(manifest);
         for (copy, other) in [(&first, &second), (&second, &first)] {

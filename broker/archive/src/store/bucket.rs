@@ -48,7 +48,8 @@ pub struct Bucket {
     memory: Option<Memory>,
     /// One client without checksum headers, and one with them.
     clients: [OnceCell<Client>; 2],
-    /// Object Lock demands those headers, and some compatible servers refuse them.
+    /// Whether uploads have checksum headers. S3 Object Lock demands these headers, and some
+    /// S3-compatible servers refuse them.
     sends_checksums: AtomicBool,
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
@@ -84,7 +85,8 @@ impl Bucket {
         (path.is_absolute() && self.memory.is_none()).then_some(path)
     }
 
-    /// Whether the next upload has a checksum header. This changes whenever one is refused.
+    /// Whether the next upload has a checksum header. The value flips whenever the store refuses an
+    /// upload in a way that may concern the header.
     pub fn sends_checksums(&self) -> bool {
         self.sends_checksums.load(Ordering::Relaxed)
     }
