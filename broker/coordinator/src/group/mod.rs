@@ -72,7 +72,7 @@ pub struct Group<T> {
     /// on to delete the group itself.
     pub(crate) is_kept: bool,
     /// When a group without offsets first had members, and the topics that they last subscribed to.
-    /// It outlasts members that fail before their first commit.
+    /// This is kept even after the loss of members that fail before their first commit.
     pub(crate) uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 

@@ -265,8 +265,8 @@ impl<T> Shard<T> {
         self.settings.offsets_retention = retention;
     }
 
-    /// Keeps the offsets that had not expired by `time`, the last at which their retention was known
-    /// to be current.
+    /// Expires only the offsets whose retention had ended by `time`, which is the last time at
+    /// which the retention settings were known to be current.
     pub fn expire_only_until(&mut self, time: Timestamp) {
         self.expires_until = time;
     }

@@ -49,9 +49,11 @@ pub struct SharePartition {
     recheck_from: Option<Offset>,
     /// Where the next attempt to write dead letters starts.
     letters_from: Offset,
-    /// The most records that each member of an ordered group may hold, once its locks have expired.
+    /// For each member of an ordered group whose locks have expired, the most records that it may
+    /// hold.
     member_limits: BTreeMap<Arc<str>, usize>,
-    /// How many polls may go to retries beyond the limit before the other heads get one.
+    /// How many more polls may go to records that are retried beyond the delivery limit, before the
+    /// other keys get a poll.
     retry_polls: u8,
     incidents: Incidents,
 }
@@ -185,7 +187,8 @@ impl SharePartition {
         }
     }
 
-    /// Whether `member` holds a record in its last delivery, and must get no other.
+    /// Whether `member` holds a record in its last delivery attempt, and so must get no other
+    /// record.
     pub fn holds_last_delivery(&self, member: &str) -> bool {
         let held = self.window.locked_by(member).next();
         held.is_some_and(|span| self.window.limit().is_last_delivery(span))

@@ -59,7 +59,7 @@ pub enum Ordering {
 /// What an ordered group does with a record that is rejected or reaches the delivery limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
-    /// The record holds back its key until an operator retries or skips it. One that workers
+    /// The record holds back its key until an operator retries or skips it. A record that workers
     /// have released is also retried after each backoff.
     Block,
     /// The key continues, after the dead letter if the group has a topic for them.

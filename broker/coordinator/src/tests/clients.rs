@@ -35,12 +35,12 @@ enum Next {
     Heartbeat,
 }
 
-/// How far librdkafka has come with its assignments. It begins one, applies it when the application
-/// polls, and acknowledges it, all before it looks at a newer one.
+/// How far librdkafka has come with its assignments. librdkafka begins an assignment, applies it
+/// when the application polls, and acknowledges it, all before it looks at a newer assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Stages {
     begun: Option<BTreeSet<i32>>,
-    /// `None` before the first.
+    /// The last acknowledged assignment, or `None` before the first acknowledgement.
     acknowledged: Option<BTreeSet<i32>>,
 }
 

@@ -629,9 +629,10 @@ fn a_member_that_unsubscribes_while_it_revokes_is_told_at_once() {
     );
 }
 
-/// A member is given all four partitions, then another joins. Each row has what follows, how many
-/// partitions the first was last assigned, and whether the other gets its two. `beat` has no report.
-/// `none`, `half` and `all` are reports, with `!` in a full heartbeat.
+/// A member is given all four partitions, then another joins. Each row has the steps that follow,
+/// how many partitions the first member was last assigned, and whether the second member gets its
+/// two partitions. `beat` has no report. `none`, `half` and `all` are reports, with `!` in a full
+/// heartbeat.
 #[test]
 fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
     for (steps, assigned, is_released) in [
@@ -649,7 +650,8 @@ fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
         ("all failover half!", 4, false),
         ("all failover half! all! half!", 2, true),
         ("none! rejoin", 2, true),
-        // A member that never takes them is told to revoke them, and is then believed.
+        // A member that never takes the partitions is told to revoke them, and its next report
+        // counts as the revocation.
         ("none! wait none!", 2, false),
         ("none! wait none! none!", 2, true),
         ("none! beat wait beat none!", 4, false),

@@ -1,10 +1,11 @@
 //! Decides whether a member's report of its partitions can count as a revocation.
 //!
-//! librdkafka and Java report the last assignment that they have finished applying, and finish one
-//! that they have begun even if a newer one arrives. So a member may still take a partition that
-//! its report omits. Merely waiting for another report is not enough: librdkafka sends none if it
-//! had not begun. The member is therefore offered the partition again, and revokes it after it has
-//! reported it (docs/adr/0047-a-partition-is-acknowledged-before-it-is-released.md).
+//! librdkafka and Java report the last assignment that they have finished applying, and finish
+//! applying an assignment that they have begun even if a newer one arrives. So a member may still
+//! take a partition that its report omits. Merely waiting for another report is not enough:
+//! librdkafka sends no report if it had not begun to apply the assignment. The member is therefore
+//! offered the partition again, and revokes it only after reporting that it owns the partition
+//! (docs/adr/0047-a-partition-is-acknowledged-before-it-is-released.md).
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -32,11 +33,11 @@ pub(super) struct Reports {
 enum Wait {
     #[default]
     None,
-    /// Every heartbeat since then had a report that omits them.
+    /// Since this time, every heartbeat has had a report that omits the partitions.
     Omitted(Monotonic),
-    /// No heartbeat since then had a report.
+    /// Since this time, no heartbeat has had a report.
     Silent(Monotonic),
-    /// They were offered again after such a silence.
+    /// The partitions were offered to the member again, because its heartbeats had no report.
     Reminded,
 }
 
@@ -56,7 +57,8 @@ impl Reports {
         let any_exists =
             |partitions: &Partitions| partitions.keys().any(|id| topics.name(*id).is_some());
         let pending = &current.pending_revocation;
-        // A member that drops a partition which it had reported has applied the whole revocation.
+        // If the member's last report had one of the pending partitions, the member has applied
+        // that assignment. A later report without the partition then proves the whole revocation.
         let is_unacknowledged = any_exists(pending) && common(pending, &self.last).is_empty();
         let Some(owned) = &heartbeat.owned else {
             return (is_unacknowledged && self.is_reminder_due(now)).then(|| restored(current));
@@ -93,7 +95,8 @@ impl Reports {
         Some(next)
     }
 
-    /// Is true only once per silence, because an offer restarts the member's rebalance timeout.
+    /// Returns whether to offer the partitions again. Returns `true` only once per period without
+    /// reports, because each offer restarts the member's rebalance timeout.
     fn is_reminder_due(&mut self, now: Monotonic) -> bool {
         match self.wait {
             Wait::None | Wait::Omitted(_) => self.wait = Wait::Silent(now),

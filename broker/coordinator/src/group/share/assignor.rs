@@ -1,8 +1,8 @@
 //! The `simple` assignor of share groups.
 //!
-//! Invariant: every partition has a member, and every member whose topics have partitions has one.
-//! Partitions are shared only if the members outnumber them, and then by equally many, or if
-//! all their members have stopped fetching.
+//! Invariant: every partition has a member, and every member whose topics have partitions has a
+//! partition. A partition has several members in only two cases: the members outnumber the
+//! partitions, and are then spread evenly, or all of the partition's members have stopped fetching.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ pub(crate) fn assign(partitions: &Partitions, members: &[Subscriber<'_>]) -> Vec
     assignments
 }
 
-/// Gives each partition that has none of the `active` members one of them, in turn.
+/// Adds one of the `active` members, round-robin, to each partition that has no active member.
 fn add_substitutes(readers: &mut [BTreeSet<usize>], active: &[usize]) {
     let unread = readers
         .iter_mut()

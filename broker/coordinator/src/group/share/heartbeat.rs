@@ -157,8 +157,8 @@ impl ShareGroup {
         self.write(ShareRecord::Epoch(Some(next)), changes);
     }
 
-    /// A number that changes when a subscribed topic does, more of it is initialized, or a member
-    /// stops or resumes fetching.
+    /// A number that changes when a subscribed topic changes, when more of its partitions are
+    /// initialized, or when a member stops or resumes fetching.
     fn fingerprint(&self, topics: &dyn Topics) -> i64 {
         let names = self.subscriptions();
         let existing = self

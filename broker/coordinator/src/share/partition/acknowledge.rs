@@ -135,8 +135,8 @@ impl SharePartition {
         self.lose(&ranges, Ending::Lost, late_holder, at);
     }
 
-    /// Ends deliveries that were not acknowledged. Any of the records may be the cause, so they
-    /// return in polls of half the size.
+    /// Ends deliveries that were not acknowledged. Any of the records may have crashed the worker,
+    /// so they are delivered again in polls of half the size.
     fn lose(
         &mut self,
         ranges: &[(Offset, Offset)],
@@ -155,7 +155,8 @@ impl SharePartition {
         }
     }
 
-    /// Doubles the limit of a member that has used less than a third of its lock's duration.
+    /// Doubles the limit on held records for a member that has used less than a third of its lock's
+    /// duration.
     fn raise_member_limit(&mut self, member: &str, now: Now) {
         let Some(limit) = self.member_limits.get_mut(member) else {
             return;

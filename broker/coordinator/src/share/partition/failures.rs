@@ -78,8 +78,8 @@ impl SharePartition {
         resolved
     }
 
-    /// Returns the lowest failed record that retention must keep until its letter is written.
-    /// While `letters_fail`, retention does not wait for those that are already due.
+    /// Returns the lowest failed record that retention must keep until its dead letter is written.
+    /// While `letters_fail`, retention does not wait for records whose dead letter is already due.
     pub fn retention_hold(&self, letters_fail: bool) -> Option<Offset> {
         self.settings.dead_letter_topic.as_ref()?;
         let blocked = self
@@ -91,8 +91,8 @@ impl SharePartition {
         blocked.into_iter().chain(due).map(|span| span.first).min()
     }
 
-    /// Makes the letters of the blocked records below `end` due, because retention is waiting to
-    /// remove them. Returns how many there were.
+    /// Makes the dead letters of the blocked records below `end` due, because retention is waiting
+    /// to remove the records. Returns how many there were.
     pub fn expire_blocked(&mut self, end: Offset) -> u64 {
         if self.settings.dead_letter_topic.is_none() {
             return 0;
@@ -100,7 +100,8 @@ impl SharePartition {
         self.resolve_range(Resolution::Skip, Offset::ZERO, end.plus(-1))
     }
 
-    /// A record that is being retried keeps its lock, because its key must not continue meanwhile.
+    /// A record that is being retried keeps its lock, because the later records of its key must not
+    /// be delivered meanwhile.
     fn blocked_ranges(&self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         let blocked = self
             .window
@@ -109,7 +110,7 @@ impl SharePartition {
         ranges_of(blocked.filter(|span| span.lock().is_none()))
     }
 
-    /// Like [`Self::change`], and counts the records that `rule` gives up without a letter.
+    /// Like [`Self::change`], and counts the records that `rule` gives up without a dead letter.
     pub(super) fn change_failed(
         &mut self,
         first: Offset,

@@ -10,8 +10,8 @@ use super::span::Span;
 use super::types::{Acquired, Batch, Isolation, Ticket};
 use super::window::ranges_of;
 
-/// A retry has a poll of its own, while one poll can take hundreds of other records. So retries
-/// need most polls to catch up after an outage.
+/// How many polls in a row may go to retries. A retried record has a poll of its own, while one
+/// poll can take hundreds of other records. So retries need most polls to catch up after an outage.
 const RETRY_POLLS: u8 = 4;
 
 impl SharePartition {
@@ -56,7 +56,8 @@ impl SharePartition {
             .next_last_delivery(isolation)
             .filter(|_| max_records > 0)
         {
-            // A member that holds records gets no others, or one that fetches ahead would never be free.
+            // A last delivery goes only to a member that holds no records. Return without adding
+            // other records, or a member that fetches ahead would always hold some.
             if self.window.locked_by(member).next().is_none() && self.free_locks() > 0 {
                 heads.push(last);
             }
@@ -75,8 +76,9 @@ impl SharePartition {
         heads
     }
 
-    /// Returns the head that is due for a poll of its own. Records beyond the limit take turns
-    /// with the ordinary heads, so that neither kind starves the other.
+    /// Returns the head (the oldest record of a key) that is due for a poll of its own. Records
+    /// that are retried beyond the delivery limit take turns with the ordinary heads, so that
+    /// neither kind starves the other.
     fn next_last_delivery(&self, isolation: Isolation) -> Option<Offset> {
         let heads = self.window.available_heads();
         let is_their_turn = self.retry_polls > 0 || heads.ordinary.is_empty();
@@ -117,7 +119,8 @@ impl SharePartition {
         Acquired { ranges, ticket }
     }
 
-    /// Notes which kind of head a poll gets.
+    /// Notes whether a poll went to an ordinary record or to a retry, so that the two kinds take
+    /// turns.
     fn count_poll(&mut self, head: Offset) {
         let heads = self.window.available_heads();
         if heads.ordinary.contains(&head) {
@@ -139,9 +142,10 @@ impl SharePartition {
     /// Pauses the keys of the records that were sent to `member` again while it held their lock.
     ///
     /// Java's consumer can fetch a record in a new session while the application processes the copy
-    /// from the old one. It then acknowledges the first copy and returns the second, which must not
-    /// be processed after the key's next record. An acknowledgement does not name its copy, but the
-    /// consumer fetches again only when it has no records left.
+    /// from the old session. The consumer then acknowledges the first copy and hands the second
+    /// copy to the application, and that copy must not be processed after the key's next record. An
+    /// acknowledgement does not say which copy it is for, but the consumer fetches again only when
+    /// it has no records left.
     pub(super) fn pause_repeated_keys(&mut self, member: &str, from: Offset, to: Offset, now: Now) {
         let until = now.monotonic + self.settings.lock_duration;
         let spans = self.window.overlapping(from, to);

@@ -25,7 +25,8 @@ pub(super) struct Span {
     pub origin: (Offset, Offset),
     /// The log no longer has the records. They remain for their lock or their dead letter.
     pub removed: bool,
-    /// Set once a delivery was lost: the most records in a poll that has one of these.
+    /// Set once a delivery ended without an acknowledgement: the maximum size of a poll that
+    /// includes one of these records.
     pub max_poll: Option<u32>,
     /// The member whose lock expired, until the records are delivered again. It may still accept them.
     pub late_holder: Option<Arc<str>>,
@@ -59,7 +60,8 @@ pub(super) struct Lock {
     pub until: Monotonic,
     /// False once the holder's session is lost. It must then fetch the record again.
     pub connected: bool,
-    /// The lock was granted before this instance was loaded, so a broker ended the delivery.
+    /// Whether the lock was granted before this share-partition was loaded. If such a delivery
+    /// ends, the cause is a broker and not the worker.
     pub inherited: bool,
 }
 
@@ -89,12 +91,14 @@ impl DeliveryLimit {
     }
 
     /// Whether the current or next delivery can make the records fail. Such a delivery has a poll
-    /// of its own, so that a record that crashes its worker cannot fail another (KAFKA-19903).
+    /// of its own, so that a record that crashes its worker cannot make another record fail
+    /// (KAFKA-19903).
     pub fn is_last_delivery(self, span: &Span) -> bool {
         span.ended_attempts() >= self.attempts - 1
     }
 
-    /// Whether the records have reached the limit by being released, and are still retried.
+    /// Whether the records have reached the delivery limit by being released, and are still
+    /// retried.
     pub fn is_retrying(self, span: &Span) -> bool {
         let is_parked = matches!(span.state, State::Blocked(_) | State::LetterDue(..));
         self.blocks && !is_parked && span.ended_attempts() >= self.attempts
@@ -168,7 +172,8 @@ impl Span {
             .is_some_and(|lock| lock.connected && &*lock.member == member)
     }
 
-    /// Whether a fetch may deliver the records for the last time.
+    /// Whether a fetch with this `isolation` is sure enough to give the records a poll of their
+    /// own, which their last delivery attempt needs.
     pub fn is_isolated_by(&self, isolation: Isolation) -> bool {
         isolation == Isolation::Poll
             || (isolation == Isolation::Response && self.max_poll.is_none())
@@ -214,7 +219,8 @@ impl Span {
     pub fn release(self, ending: Ending, policy: FailurePolicy, at: Monotonic) -> Option<Self> {
         let is_at_limit = self.attempts >= policy.limit.attempts;
         let backoff = match ending {
-            // Workers release everything during an outage, which must heal without an operator.
+            // Keep retrying released records at the delivery limit. Workers release every record
+            // during an outage, and the queue must recover from that without an operator.
             Ending::Released if is_at_limit && policy.limit.blocks && !self.removed => {
                 match policy.backoff.is_zero() {
                     true => policy.backoff_max,

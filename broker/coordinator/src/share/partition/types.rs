@@ -41,19 +41,21 @@ pub struct FetchLimits {
     pub record_limit: bool,
 }
 
-/// How sure a fetch is to give a record a poll of its own, which a last delivery needs.
+/// How certain it is that a record added to this fetch reaches the application in a poll of its
+/// own. A record's last delivery attempt needs such a poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// The response has records of another partition.
     None,
-    /// The response is empty, but the member has just started. If it crashes in a loop, other
-    /// brokers are sending it the cause now, and its client may merge their responses.
+    /// The response is empty, but the member has just started. If the member is in a crash loop,
+    /// other brokers may be sending it the record that crashes it, and its client may merge their
+    /// responses with this one.
     Response,
     /// The response is empty, and the member has been running for a while.
     Poll,
 }
 
-/// What happened since it was last collected, for metrics and health.
+/// The expired locks and discarded records since the last collection, for metrics and health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Incidents {
     /// The records whose lock expired while their member was connected.
@@ -166,7 +168,7 @@ pub struct BlockedRecord {
     pub offset: Offset,
     pub delivery_count: i16,
     pub cause: Cause,
-    /// Whether it is still delivered after each backoff.
+    /// Whether the record is still delivered again after each backoff.
     pub retrying: bool,
     /// The later records of its key within the window.
     pub waiting: u64,

@@ -7,7 +7,7 @@ use super::span::{Lock, Span};
 use super::types::{Acquired, AcquiredRange, Batch, FetchLimits, Isolation};
 
 /// A fetch may exceed the lock limit to complete a batch, but the window has at most this many
-/// unfinished offsets. Each can become a stored range, and all must fit one state record.
+/// unfinished offsets. Each can become a stored range, and all ranges must fit one state record.
 const MAX_WINDOW_OFFSETS: i64 = 20_000;
 
 /// One fetch in progress.

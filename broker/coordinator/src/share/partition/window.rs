@@ -18,7 +18,7 @@ pub(super) struct Window {
     end: Offset,
     available: BTreeSet<Offset>,
     letters_due: BTreeSet<Offset>,
-    /// Includes the records that are retried beyond the limit.
+    /// The blocked records, including those that are retried beyond the delivery limit.
     blocked: BTreeSet<Offset>,
     held: BTreeMap<Arc<str>, BTreeSet<Offset>>,
     deadlines: BTreeSet<(Monotonic, Offset)>,
@@ -36,11 +36,11 @@ pub(super) struct Window {
 /// The available records that are the oldest of their key. Paused keys are left out.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
-    /// Those that may share a poll.
+    /// The records that may share a poll with other records.
     pub ordinary: BTreeSet<Offset>,
-    /// Those that have one delivery left.
+    /// The records that have one delivery attempt left.
     pub last: BTreeSet<Offset>,
-    /// Those that are retried beyond the limit.
+    /// The records that are retried beyond the delivery limit.
     pub retrying: BTreeSet<Offset>,
 }
 
@@ -206,7 +206,7 @@ impl Window {
         }
     }
 
-    /// Pauses the keys of the records from `first` to `last`, even after those are finished.
+    /// Pauses the keys of the records from `first` to `last`, even after the records are finished.
     pub fn pause_keys(&mut self, first: Offset, last: Offset, member: &str, until: Monotonic) {
         for offset in self.keys.offsets(first, last) {
             self.keys.pause(offset, member, until);

@@ -204,7 +204,7 @@ fn retries_and_new_records_take_turns() {
     }
 }
 
-// Retries used to wait for a poll without new records, which never came.
+// Retries must not wait for a poll without new records, because steady traffic leaves no such poll.
 #[test]
 fn a_queue_with_steady_traffic_catches_up_within_a_minute_after_an_outage() {
     const POLL_MS: u64 = 100;
