@@ -484,8 +484,9 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// If the log has not been compared with a leader's log since the last unclean election, it may
     /// hold records that no other replica has. The whole log is then first copied aside for
-    /// recovery ("salvaged"). Otherwise the uncommitted records that it acknowledged alone are.
-    /// Returns `false` if that copy did not complete, or if the replica has failed.
+    /// recovery ("salvaged"). Otherwise the uncommitted records that this replica acknowledged with
+    /// `acks=1` are salvaged. Returns `false` if that copy did not complete, or if the replica has
+    /// failed.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))

@@ -1,7 +1,8 @@
 //! Decides which of the records that a leader acknowledged with `acks=1` are salvaged.
 //!
-//! Only memory knows how far they reach. A shutdown therefore salvages the uncommitted ones, and the
-//! next process learns their end from that item and deletes it.
+//! The end offset of these records is kept only in memory. A shutdown therefore salvages the
+//! uncommitted records, and the next process reads the end offset from the salvaged item and then
+//! deletes the item.
 
 use kuorum_protocol::{BrokerId, Now, Offset};
 use kuorum_storage::salvage::{Item, SalvageOutcome};
@@ -11,8 +12,8 @@ use super::salvager::{Loss, SalvageReason};
 use super::{Partition, Role};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Returns the uncommitted records from `first` on that this replica may have acknowledged
-    /// alone. Batches do not record their acks, so others between them are included.
+    /// Returns the uncommitted records from `first` on that this replica may have acknowledged with
+    /// `acks=1`. Batches do not record their acks, so other records in the same range are included.
     #[cfg_attr(feature = "mutations", without(AcknowledgedAloneNotSalvaged => None))]
     pub(super) fn loss_of_acknowledged(&self, first: Offset) -> Option<Loss> {
         let (first, end) = (first.max(self.high_watermark), self.acknowledged_alone);
@@ -23,8 +24,9 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Tells a replica that a reassignment removes who leads after it. If that broker has fetched all
-    /// that this one acknowledged alone, [`Self::leave_permanently`] need not salvage it.
+    /// Tells a replica that a reassignment is removing which broker leads next. If that broker has
+    /// fetched every record that this replica acknowledged with `acks=1`,
+    /// [`Self::leave_permanently`] need not salvage those records.
     pub fn set_successor(&mut self, successor: Option<BrokerId>) {
         let has_all = match &self.role {
             Role::Leader(leader) => leader.followers().any(|(id, progress)| {
@@ -65,8 +67,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Takes over what an earlier process had acknowledged alone, from an `item` whose records are
-    /// still in the log.
+    /// Restores the end offset of the records that an earlier process acknowledged with `acks=1`,
+    /// from a salvaged `item` whose records are still in the log.
     pub(crate) fn recall_acknowledged_alone(&mut self, item: &Item) {
         if item.is_acknowledged_alone() {
             let end = item.complete.then_some(item.end_offset);

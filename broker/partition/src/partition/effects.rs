@@ -75,7 +75,8 @@ pub struct Truncation {
     /// Whether committed records were truncated although there was no unclean leader election. That
     /// can happen only if a disk has lost or changed data.
     pub unexplained: bool,
-    /// Whether salvage was attempted only because this replica had acknowledged records alone.
+    /// Whether salvage was attempted only because this replica had acknowledged records with
+    /// `acks=1`.
     pub acknowledged_alone: bool,
 }
 

@@ -250,7 +250,8 @@ impl<D: Dir, T> Partition<D, T> {
     ) {
         let view = self.log_view();
         let failure = match failure {
-            // A log start within the last batch leaves nothing to compare, as one after it does.
+            // If the leader's log starts inside this log's last batch, the batch cannot be
+            // compared. Treat that case as if the leader's log started at this log's end.
             FetchFailure::OutOfRange {
                 leader_log_start: Some(start),
             } if ticket.compares && start < view.log_end && self.compared_offset() < start => {
@@ -355,9 +356,9 @@ impl<D: Dir, T> Partition<D, T> {
     /// removed, if they predate the partition's last unclean election. Such records may be
     /// committed, and this may be their only copy.
     ///
-    /// An ordinary truncation removes only uncommitted records, of which those that this replica
-    /// acknowledged alone are salvaged. One that removes committed records indicates a damaged disk,
-    /// here or on the leader, so all its records are.
+    /// An ordinary truncation removes only uncommitted records, and salvages those that this
+    /// replica acknowledged with `acks=1`. A truncation that removes committed records indicates a
+    /// damaged disk, here or on the leader, so all the records that it removes are salvaged.
     #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,

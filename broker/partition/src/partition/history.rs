@@ -1,7 +1,7 @@
 //! Applies the checks of [`kuorum_replication::history`] to a follower's log.
 //!
-//! Invariant: records of another history are salvaged. The files of an outdated log are kept until
-//! its new copy has caught up.
+//! Invariant: records that differ from the leader's at the same offset and leader epoch are
+//! salvaged. The files of an outdated log are kept until the log that replaces it has caught up.
 
 use kuorum_protocol::record::batches;
 use kuorum_protocol::{Now, Offset};
@@ -27,12 +27,14 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.config().compact || self.log.cleaned() > self.log.start_offset()
     }
 
-    /// Returns the offset at which the last batch is fetched. The leader takes it for this log's end,
-    /// so it must begin a batch, or the high watermark could split one. Reads the disk.
+    /// Returns the offset at which to fetch the last batch for comparison. The leader treats the
+    /// fetch offset as this log's end, so the offset must be the start of a batch, or the high
+    /// watermark could land inside a batch. Reads the disk.
     pub(super) fn compared_offset(&self) -> Offset {
         let (end, last) = (self.log.end_offset(), self.log.end_offset().plus(-1));
         let bytes = self.log.read(last, end, 1, true).unwrap_or_default();
-        // The gaps of compaction begin at different offsets on each replica.
+        // Ignore the base offset of an empty batch: it covers a gap left by compaction, and such
+        // gaps begin at different offsets on each replica.
         let own = batches(&bytes).next().and_then(Result::ok);
         let base = own.filter(|batch| batch.record_count() > 0);
         base.map_or(last, |batch| {
@@ -51,7 +53,9 @@ impl<D: Dir, T> Partition<D, T> {
                 && batch.leader_epoch() <= self.known.leader_epoch
                 && (batch.base_offset()..batch.next_offset()).contains(&from)
         }) else {
-            // A full disk is sent no records, and must learn the log start to get room again.
+            // There is no batch to compare. A follower whose disk is full is sent no records, but
+            // must still learn the leader's log start, so that it can delete segments and free
+            // space.
             self.leaders_high_watermark = Some(fetched.high_watermark);
             return self.learn_log_start(fetched.log_start, now, fx);
         };
@@ -78,8 +82,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.cut(cut, now, fx);
     }
 
-    /// Empties the log if the fetched records show that it has missed a purge, and returns whether it
-    /// did. Otherwise the caller must append them.
+    /// Empties the log if the fetched records show that the leader has compacted away tombstones or
+    /// markers that this log never received, and returns whether the log was emptied. Otherwise the
+    /// caller must append the records.
     pub(super) fn restart_if_outdated(
         &mut self,
         fetched: &Fetched,

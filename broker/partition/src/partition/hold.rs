@@ -30,7 +30,8 @@ impl<D: Dir, T> Partition<D, T> {
     #[must_use]
     pub fn successors(&self) -> Successors {
         let me = self.identity.me;
-        // A replica that does not act as the leader serves no follower, so waiting gains nothing.
+        // A replica that does not act as the leader serves no follower, so the followers cannot
+        // catch up, and all of them count as successors.
         let has_all = |replica: BrokerId| {
             (self.leader()).is_none_or(|leader| self.has_reached_handover(leader, replica))
         };
@@ -41,8 +42,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// A replica that lacks records below the high watermark is never elected cleanly, so it need
-    /// not be told apart here.
+    /// Whether `replica` has every record that a successor needs. Once the high watermark has
+    /// reached the handover offset, every replica counts, because a replica that lacks records
+    /// below the high watermark is never elected cleanly.
     #[cfg_attr(feature = "mutations", without(HandoverIgnoresBacklog => true))]
     fn has_reached_handover(&self, leader: &Leader, replica: BrokerId) -> bool {
         let (mut followers, offset) = (leader.followers(), self.handover_offset(leader));
@@ -51,7 +53,7 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Returns the offset that a successor must reach. An earlier leader may have acknowledged any
-    /// of the records that this one began with.
+    /// of the records that were in the log when this leader was elected.
     #[cfg_attr(feature = "mutations", without(
         HandoverIgnoresEarlierLeaders => self.acknowledged_alone.min(self.log.end_offset())
     ))]

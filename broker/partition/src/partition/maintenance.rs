@@ -39,7 +39,8 @@ const MAX_HOLD_WAIT: Duration = Duration::from_secs(5 * 60);
 pub(super) struct RetentionHold {
     from: Option<Offset>,
     wanted: Option<Offset>,
-    /// Set while any record may have failed.
+    /// Since when it has been unknown which records have failed in share groups, if it is still
+    /// unknown.
     unknown_since: Option<Monotonic>,
 }
 
@@ -215,7 +216,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.follow_committed_start();
         let has_waited = |since: &mut Monotonic| now.monotonic.since(*since) >= MAX_HOLD_WAIT;
         self.retention_hold.unknown_since.take_if(has_waited);
-        // A mirror's source or a commit may move the log start instead.
+        // The log start may instead be set by a mirror's source or by a committed metadata change.
+        // Retention does not move it then.
         let moves_start = self.is_leader() && self.has_own_retention() && !self.commits_start();
         let until = match moves_start && is_confirmed {
             true if self.retention_hold.from.is_some() || self.is_retention_hold_unknown() => {
@@ -235,8 +237,8 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Makes retention keep the records from `from` on, which have failed in a share group and
-    /// await their dead letters. Returns the offset up to which retention has since the last call
-    /// wanted to delete, if the hold prevented that.
+    /// await their dead letters. If the hold has stopped retention since the last call, returns the
+    /// offset up to which retention wanted to delete.
     pub fn hold_retention(&mut self, from: Option<Offset>) -> Option<Offset> {
         self.retention_hold.from = from;
         self.retention_hold.wanted.take()
@@ -292,7 +294,8 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// See [`kuorum_storage::Log::begin_purge`]. A replica that is behind keeps its deleted files
-    /// while there is room, because they may be the log that it copies anew.
+    /// while there is room, because the files may hold its old log, which it is fetching again from
+    /// the start.
     pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
         if !matches!(self.role, Role::Failed(_))
             && (is_short || self.has_caught_up())

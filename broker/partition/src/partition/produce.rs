@@ -30,12 +30,12 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-/// A producer's past in a leader's log.
+/// What a leader's log shows about the earlier batches of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProducerHistory {
-    /// The partition has had no other leader, so none can have dropped a batch.
+    /// The partition has had no other leader, so no earlier leader can have dropped a batch.
     NoEarlierLeader,
-    /// The log knows no sequence of the producer, and accepts any.
+    /// The log knows no sequence of the producer, and accepts any sequence.
     Unknown,
     /// How many of the producer's remembered batches were appended in this leader's epoch.
     WroteHere(usize),
@@ -116,7 +116,8 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Whether the log has all batches that the producer numbered before `batch`. For a
-    /// transactional batch it cannot tell: an aborted transaction may have used their sequences.
+    /// transactional batch the result is `false`, because the log cannot tell: an aborted
+    /// transaction may have used their sequences.
     pub fn has_predecessors_of(&self, batch: &BatchView<'_>) -> bool {
         !batch.is_transactional()
             && self.knows_sequence_of(batch.producer_id())

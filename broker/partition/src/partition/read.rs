@@ -90,8 +90,8 @@ pub struct ReadOutcome {
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
-    /// Set for a replica outside the ISR that lacks records. The caller lowers the share to that of
-    /// the disk.
+    /// Set for a replica outside the ISR that lacks records. The caller lowers the follower's share
+    /// of fetch time to what the leader's disk allows for background work.
     pub catch_up: Option<CatchUp>,
     /// The consumer should read from this follower instead. `records` is empty then.
     pub read_replica: Option<BrokerId>,

@@ -1,4 +1,5 @@
-//! Gives a restored replica the older records that only the archive has.
+//! Refill: gives a replica that was restored from the archive the older records that only the
+//! archive has.
 //!
 //! Invariant: the replica serves and replicates throughout. The partition stops being tiered only
 //! once every replica has reported a log that begins at the log start.
@@ -21,7 +22,8 @@ pub struct Refill {
 }
 
 impl Refill {
-    /// Prorates the size of the chunks, because the replica has the records of the later ones.
+    /// Estimates the size of the download. The archived size is prorated by offsets, because the
+    /// replica already has the records of the later chunks.
     #[must_use]
     pub fn estimated_bytes(&self) -> u64 {
         let count = |end: Offset| u128::from(end.0.abs_diff(self.remote.start.0));
@@ -31,7 +33,8 @@ impl Refill {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Returns what to download, unless the topic's settings leave it to the archive.
+    /// Returns what to download, unless the topic's settings allow those records to stay only in
+    /// the archive.
     #[must_use]
     pub fn plan_refill(&self) -> Option<Refill> {
         let remote = self.remote_log().filter(|log| log.has_remote_records())?;

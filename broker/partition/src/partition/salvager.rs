@@ -1,5 +1,6 @@
 //! Salvage: copies records to a separate directory before a replica truncates them after an unclean
-//! leader election, or after it had acknowledged them alone, so that an operator can recover them.
+//! leader election, or after it had acknowledged them with `acks=1`, so that an operator can
+//! recover them.
 //!
 //! Invariant: the copy is limited in size and in duration. If it fails, the failure is reported and
 //! the truncation still happens.
@@ -54,8 +55,8 @@ pub(super) enum SalvageReason {
     Leaves,
     /// A mirror copies the partition again from where it differs from the source.
     Rejoin,
-    /// As leader, this replica acknowledged records below `end` with `acks=1`, and another leads
-    /// without them.
+    /// As leader, this replica acknowledged records below `end` with `acks=1`, and the new leader
+    /// lacks those records.
     AcknowledgedAlone { end: Offset },
 }
 
@@ -103,7 +104,8 @@ pub struct Salvager<D> {
 }
 
 impl<D: Dir> Salvager<D> {
-    /// Whether an operation that `began` then may still copy records.
+    /// Whether an operation that started at `began` is still within the time limit for copying
+    /// records.
     pub(super) fn has_time(&self, began: Now) -> bool {
         (self.stopwatch.0)().since(began.monotonic) < self.copy_max
     }

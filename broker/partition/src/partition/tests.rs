@@ -1152,7 +1152,8 @@ fn leader_with_salvage(salvages: bool) -> Replica {
     replica
 }
 
-/// Returns the offsets of the last step's items, and whether they were only acknowledged alone.
+/// Returns the offset ranges that the last step salvaged, each with whether the only reason was an
+/// `acks=1` acknowledgement.
 fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
     let item = |outcome: &SalvageOutcome| match outcome {
         SalvageOutcome::Kept(item) if item.complete => {
@@ -1166,7 +1167,8 @@ fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
 
 #[test]
 fn a_deposed_leader_salvages_what_it_acknowledged_alone() {
-    // Each row has the end of what was acknowledged alone, the unclean epoch and the leader's end.
+    // Each row has the end offset of the `acks=1` writes, the epoch of an unclean election, and the
+    // new leader's log end.
     for (name, alone, unclean, end, expected) in [
         ("only acks=all", 0, None, 0, None),
         ("the new leader has them", 5, None, 5, None),

@@ -47,7 +47,8 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.local_producers())
     }
 
-    /// Like [`Self::producers`], but on any replica. A follower's may be behind the leader's.
+    /// Like [`Self::producers`], but on any replica. A follower's producer state may be behind the
+    /// leader's.
     ///
     /// # Errors
     /// `NotLeader` while the partition has no leader, `Storage`.

@@ -133,8 +133,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// open transaction here. The guard makes the caller verify the transaction with its
     /// coordinator before rejecting the batch, as Kafka does. A fenced producer then gets a fencing
     /// error instead of a sequence error. The guard does not allow an append. A reused sequence
-    /// needs none: its error already sends the producer to the coordinator, and verifying a delayed
-    /// batch could begin a transaction.
+    /// needs no guard: its error already sends the producer to the coordinator, and verifying a
+    /// delayed batch could begin a transaction.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = (self.local_producers().check(batch))
             .is_err_and(|error| !matches!(error, AppendError::ReusedSequence { .. }));

@@ -55,8 +55,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Writes a checkpoint that can be left out. It skips a disk that has no space, where a waiting
-    /// write would stop reads too.
+    /// Writes the checkpoint files of `directory`, unless its disk has no space left. A write would
+    /// wait for space there, and would block reads too.
     pub fn checkpoint_if_room(&self, shell: &S, directory: DirectoryId) {
         if !self.is_exhausted(directory) {
             self.checkpoint_directory(shell, directory);
@@ -91,7 +91,7 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Does nothing until the controllers know which logs were found damaged at startup
     /// (`LogDirs::settle`), because a new checkpoint would erase the evidence. A directory without
-    /// replicas gets its files too, which clears the entries of its former ones.
+    /// replicas gets its files too, which clears the entries of its former replicas.
     fn checkpoint_directory(&self, shell: &S, directory: DirectoryId) {
         let works = self.log_dirs.failure(directory).is_none() && !self.hangs(directory);
         if !works || !self.log_dirs.is_settled() {

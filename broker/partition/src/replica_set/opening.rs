@@ -215,7 +215,7 @@ impl<S: Shell> ReplicaSet<S> {
             states.insert(topic.id, index, state);
         }
         if !missing.is_empty() {
-            // One line, because a new disk lacks every replica.
+            // Log one line for all replicas, because on a new disk every replica is missing.
             let first = missing[..missing.len().min(10)].join(", ");
             error!(target: LOGGER, replicas = missing.len(), first,
                    "the logs of replicas are missing; they will be fetched from their leaders");
@@ -273,7 +273,8 @@ fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>), now: No
         return false;
     };
     let mut replica = S::into_partition(hosted);
-    // A log that fails here reports that when it is closed.
+    // An error can be ignored here, because a failed log reports its failure again when it is
+    // closed.
     for outcome in replica.salvage_before_close(now).unwrap_or_default() {
         if matches!(
             outcome,

@@ -1,7 +1,8 @@
 //! Chooses a log directory for each new replica, and creates its log there.
 //!
-//! Invariant: choosing does no I/O, so a hung disk delays only the replicas that it gets. A replica
-//! stays with its directory until that has created it or has failed, so it never gets two logs.
+//! Invariant: choosing does no I/O, so a hung disk delays only the replicas placed on that disk. A
+//! replica stays with its directory until the directory has created the log or has failed, so a
+//! replica never gets two logs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,8 +67,8 @@ impl<S: Shell> ReplicaSet<S> {
         here.map(|(key, _)| *key).collect()
     }
 
-    /// Whether a directory has failed before it created its replicas. Applying the same change again
-    /// puts them elsewhere.
+    /// Whether a directory has failed before it created its replicas. Applying the same change
+    /// again places those replicas in another directory.
     pub fn has_misplaced(&self) -> bool {
         let placed = self.placed.lock();
         (placed.values()).any(|directory| self.log_dirs.failure(*directory).is_some())

@@ -86,8 +86,8 @@ impl<S: Shell> ReplicaSet<S> {
     }
 
     /// Applies a [prepared](Self::prepare) change to the replicas in one log directory, and creates
-    /// those that were [placed](Self::placed_in) there. On a hung disk it only updates replicas, so
-    /// the whole image must be applied again once the disk responds.
+    /// those that were [placed](Self::placed_in) there. On a hung disk this call only updates
+    /// existing replicas, so the whole image must be applied again once the disk responds.
     pub fn apply_in(
         &self,
         shell: &S,
@@ -391,7 +391,8 @@ impl<'a> Configured<'a> {
             }
         }
         if !topics.is_empty() || !delta.topics_removed.is_empty() {
-            // These are archived whenever any other topic is.
+            // These two internal topics are archived whenever any other topic is, so a change to
+            // any topic can change their settings.
             topics.extend([CONSUMER_OFFSETS, SHARE_GROUP_STATE]);
         }
         Self::Only(topics)
