@@ -2,8 +2,8 @@
 
 /// Matches `text` against the stars of `glob`, and compares other characters with `accepts`.
 ///
-/// The characters before the first star and after the last are compared once. Each one between
-/// those stars is compared at most once for each character of `text`.
+/// The characters before the first star and after the last are compared once. Each character
+/// between those stars is compared at most once for each character of `text`.
 pub fn matches_with(glob: &str, text: &str, accepts: impl Fn(char, char) -> bool) -> bool {
     let (head, tail) = glob.split_at(glob.rfind('*').map_or(0, |star| star + 1));
     let (mut glob, mut text) = (head.chars(), text.chars());
@@ -38,8 +38,8 @@ pub fn matches_with(glob: &str, text: &str, accepts: impl Fn(char, char) -> bool
     }
 }
 
-/// Returns the number of characters after the first star of `glob`, up to and including the last.
-/// Only these make [`matches_with`] take more than linear time.
+/// Returns the number of characters after the first star of `glob`, up to and including the last
+/// star. Only these characters make [`matches_with`] take more than linear time.
 pub fn searched_len(glob: &str) -> usize {
     let stars = glob.find('*').zip(glob.rfind('*'));
     stars.map_or(0, |(first, last)| glob[first..last].chars().count())

@@ -319,8 +319,9 @@ pub(crate) fn put_checked<T: Field>(
     value.put(version, out)
 }
 
-/// Encodes an error's message, cut to the longest string. A message may quote a long name from the
-/// request, and a response that cannot be encoded would close the connection.
+/// Encodes an error's message, cut to the longest string that the protocol allows. A message may
+/// quote a long name from the request, and a response that cannot be encoded would close the
+/// connection.
 pub(crate) fn put_error_message(
     message: &Option<String>,
     nullable: bool,

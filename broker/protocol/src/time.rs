@@ -60,7 +60,7 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
-/// Wall clocks that differ by no more than this agree.
+/// Two wall clocks count as agreeing if they differ by at most this many milliseconds.
 pub const MAX_SKEW_MS: u64 = 60_000;
 
 /// What a wall clock showed at monotonic time zero. It changes only when that clock is set or
