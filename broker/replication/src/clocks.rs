@@ -1,7 +1,7 @@
 //! Decides which wall clock a broker believes, and by which time it deletes data.
 //!
 //! Invariant: the time by which data expires jumps forward only to a time that the controllers have
-//! confirmed for [`JUMP_DELAY`]. Until then it continues from the earlier time.
+//! confirmed for [`JUMP_DELAY`]. Until then the expiry time keeps running from the earlier time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,13 @@ use kuorum_metadata::rpc::presence::ExpiryTime;
 use kuorum_protocol::time::WallOrigin;
 use kuorum_protocol::{Monotonic, Now};
 
-/// How long an operator has to correct clocks that are ahead before they expire data.
+/// How long an operator has to correct clocks that have jumped ahead, before data expires by the
+/// new time.
 pub const JUMP_DELAY: Duration = Duration::from_secs(6 * 3600);
 
-/// Returns the time that a majority of the `voters` confirm, preferring this machine's. A sole
-/// controller overrules nobody, because its wrong clock would spread to every broker.
+/// Returns the time that a majority of the `voters` confirm, preferring this machine's time. A sole
+/// controller never overrules this machine's clock, because its wrong clock would spread to every
+/// broker.
 #[must_use]
 pub fn confirmed(
     own: WallOrigin,
@@ -32,7 +34,7 @@ pub fn confirmed(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiryClock {
     origin: WallOrigin,
-    /// A later time that is confirmed, and when it may be taken.
+    /// A later time that the controllers have confirmed, and when this clock may switch to it.
     next: Option<(WallOrigin, Monotonic)>,
 }
 
@@ -43,11 +45,12 @@ impl ExpiryClock {
         Self { origin, next: None }
     }
 
-    /// Returns the clock of a broker that has just started. It cannot know whether clocks jumped
-    /// before, so it takes the earliest of its machine's, the controllers' and the other brokers'.
+    /// Returns the clock of a broker that has just started. The broker cannot know whether clocks
+    /// jumped before, so it takes the earliest time among its machine, the controllers and the
+    /// other brokers.
     ///
-    /// It also takes over that broker's deadline. Otherwise brokers that restart in turn would pass
-    /// the earlier time on forever.
+    /// With another broker's time, it also takes over that broker's deadline for switching to the
+    /// later time. Otherwise brokers that restart in turn would pass the earlier time on forever.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(RestartTrustsOwnClock => Self::new(own)))]
     pub fn at_start(
@@ -86,7 +89,8 @@ impl ExpiryClock {
         self.origin
     }
 
-    /// Returns how long it takes until a later time is taken, if one is confirmed.
+    /// Returns how long until this clock switches to a later confirmed time, if there is such a
+    /// time.
     #[must_use]
     pub fn remaining(&self, now: Monotonic) -> Option<Duration> {
         self.next.map(|(_, due)| due.since(now))

@@ -1,7 +1,8 @@
-//! Decides which followers use a bulk fetcher, so that small writes share no response with them.
+//! Decides which followers use a bulk fetcher, so that small writes share no response with bulk
+//! transfers.
 //!
 //! The rule looks at the size of batches, not only of responses: a slow fetcher makes every
-//! response larger, so a busy partition of small writes would never leave it.
+//! response larger, so a busy partition of small writes would never leave the bulk fetcher.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ pub enum FetchClass {
 pub struct ResponseSize {
     pub bytes: u64,
     pub first_batch_bytes: usize,
-    /// The least that the follower lacked before the response. Zero if it now has all committed
-    /// records.
+    /// A lower bound on the bytes that the follower lacked before the response. Zero if the
+    /// follower now has all committed records.
     pub backlog_bytes: u64,
 }
 

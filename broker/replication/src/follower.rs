@@ -114,12 +114,13 @@ enum Phase {
     Fetching,
 }
 
-/// Whether the local log has the leader's history, as far as their leader epochs agree.
+/// Whether the local log has the same records as the leader's log wherever their leader epochs
+/// agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum History {
-    /// The log was just opened, and may be a snapshot.
+    /// The log was just opened, and may have been restored from a disk snapshot.
     Unchecked,
-    /// Records of another history were truncated, and more may precede them.
+    /// Records that differed from the leader's were truncated, and earlier records may differ too.
     Differs,
     Same,
 }
@@ -325,7 +326,8 @@ impl Follower {
             return TruncationAction::None; // This duplicates a response that was already handled.
         }
         if log.latest_epoch > Some(self.leader_epoch) {
-            // The controllers have not started that epoch yet, so this log is not of their history.
+            // The log has a leader epoch that the controllers have not started yet, so its latest
+            // records come from another history of the cluster.
             let end = own_end_of(self.leader_epoch).map_or(log.log_start, |(_, end)| end);
             return self.on_other_history(end, log);
         }
@@ -350,7 +352,8 @@ impl Follower {
         self.history = History::Same;
     }
 
-    /// Notes that the log is discarded, because it has [missed a purge](crate::history::Source).
+    /// Notes that the log is discarded, because it lacks tombstones or markers that the leader has
+    /// removed: it has [missed a purge](crate::history::Source).
     pub fn on_outdated(&mut self) {
         self.generation += 1;
     }

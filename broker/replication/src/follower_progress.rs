@@ -73,7 +73,8 @@ impl FollowerProgress {
         self.last_fetch.map(|fetch| fetch.at)
     }
 
-    /// Returns whether the follower's last fetch showed all that the leader had at its previous one.
+    /// Returns whether the follower's last fetch offset had reached the log end that the leader had
+    /// at the follower's previous fetch.
     #[must_use]
     pub fn kept_up(&self) -> bool {
         self.last_fetch.is_some_and(|fetch| fetch.kept_up)

@@ -8,7 +8,8 @@ use kuorum_protocol::{BrokerId, Offset};
 
 use crate::follower::LogView;
 
-/// The leader that a follower copies from, and how far it has purged its log.
+/// The leader that a follower copies from, and how far compaction has removed tombstones and
+/// markers from its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     pub leader: BrokerId,
@@ -26,9 +27,10 @@ impl Source {
                 .any(|batch| batch.base_offset() < self.purged && lacks_records(&batch))
     }
 
-    /// Whether `log` must be copied anew instead of being extended with `records`, because it may
-    /// hold what a missing tombstone or marker applied to. A copy that `began` at this source holds
-    /// nothing of the kind, since the source had removed that first.
+    /// Whether `log` must be fetched again from the start instead of being extended with `records`.
+    /// The log may hold records whose tombstone or marker the leader has already removed. A log
+    /// that `began` empty at this source holds no such records, because the source removed them
+    /// before their tombstones and markers.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(FollowerSkipsPurges => false))]
     pub fn outdates(self, log: &LogView, began: Option<Self>, records: &[u8]) -> bool {

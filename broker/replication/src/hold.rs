@@ -1,6 +1,6 @@
 //! Decides when a broker holds `acks=1` writes instead of appending them: while it may have been
-//! deposed, and while a change of leader is planned. Only a leader has such a write when it is
-//! acknowledged, so a successor could lack it.
+//! deposed, and while a change of leader is planned. To hold a write is to delay it. An `acks=1`
+//! write is acknowledged when only the leader has it, so the next leader could lack the write.
 //!
 //! Invariant: a partition that was reported to the controller stays held until this broker has
 //! applied the outcome of the election, or until no controller has answered for [`OUTAGE_WAIT`].
@@ -18,8 +18,8 @@ use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 /// How long a broker whose session may have lapsed waits for a controller. After that, the
 /// controllers are more likely down than electing, and writes go on.
 pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
-/// How long after the start of a hold its writes are refused. It exceeds [`OUTAGE_WAIT`], so that
-/// an outage of the controllers refuses none.
+/// How long after the start of a hold the waiting writes are refused. This exceeds [`OUTAGE_WAIT`],
+/// so that an outage of the controllers causes no refused writes.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
 /// How often [`Holds::tick`] is due while the session may have lapsed.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,7 +33,9 @@ type Key = (TopicId, PartitionIndex);
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
     session: Session,
-    /// Set until the replicas know of a fencing: its metadata offset, and when it was reported.
+    /// Set from when a heartbeat reply says that this broker is fenced until the replicas have
+    /// applied that change. Has the metadata offset to wait for, and the time at which the hold
+    /// began.
     fenced: Option<(i64, Monotonic)>,
     planned: BTreeMap<Key, Planned>,
     request: Option<HoldRequestId>,
@@ -46,7 +48,7 @@ enum Session {
     /// No controller has stated a session timeout. Older ones never do.
     #[default]
     Unknown,
-    /// Silence cannot get this broker fenced before `until`.
+    /// The controller cannot fence this broker for missed heartbeats before `until`.
     Valid { until: Monotonic },
     /// The controller may have fenced this broker.
     Lapsed { since: Monotonic, ticked: Monotonic },
@@ -76,7 +78,8 @@ impl Holds {
     #[cfg_attr(feature = "mutations", without(LapsedSessionAcknowledges => None))]
     fn in_doubt_since(&self, now: Monotonic) -> Option<Monotonic> {
         let lapsed = match self.session {
-            // After a pause, the queued writes may run before the tick does.
+            // Check the deadline here too: after a pause of the process, queued writes may run
+            // before the tick notices that the session has lapsed.
             Session::Valid { until } => (now >= until).then_some(now),
             Session::Lapsed { since, .. } => Some(since),
             Session::Unknown | Session::Outage => None,
@@ -100,7 +103,8 @@ impl Holds {
             self.fenced = Some((request.metadata_offset, since));
         }
         if self.session == Session::Outage {
-            // Writes have been acknowledged since these holds began.
+            // Writes were acknowledged during the controllers' outage, so the successors found
+            // earlier may lack records. Start the planned holds again.
             for planned in self.planned.values_mut() {
                 (planned.since, planned.began_by, planned.successors) = (now, request.id, None);
             }
@@ -184,9 +188,9 @@ impl Holds {
         in_force.filter(|(_, planned)| planned.ends_at.is_none())
     }
 
-    /// Stores the successors that were found for an item of [`Self::awaited`]. They are dropped if
-    /// that hold has ended since, because more writes may have been acknowledged. Returns whether
-    /// the next report has news.
+    /// Stores the successors that were found for an item of [`Self::awaited`]. The successors are
+    /// dropped if that hold has ended since, because more writes may have been acknowledged.
+    /// Returns whether the next report has changed.
     pub fn set_successors(&mut self, item: (Key, HoldRequestId), successors: Successors) -> bool {
         let (key, began_by) = item;
         let planned = self.planned.get_mut(&key);
@@ -216,11 +220,13 @@ impl Holds {
     }
 }
 
-/// Returns when a write is refused whose partition has been held `since` the given time.
+/// Returns the time at which to refuse a write to a partition that has been held `since` the given
+/// time.
 ///
 /// The wait is counted from the start of the hold, so that the requests that queue on a connection
-/// do not each wait in turn. It ends before the request's `timeout`, after which a client would
-/// send the batch again and both copies could be appended. Clients may leave that timeout at zero.
+/// do not each wait in turn. The wait ends before the request's `timeout`, after which a client
+/// would send the batch again and both copies could be appended. Clients may leave that timeout at
+/// zero.
 #[must_use]
 pub fn refuse_at(since: Monotonic, timeout: Duration) -> Monotonic {
     match timeout.is_zero() {

@@ -121,7 +121,8 @@ pub struct IsrProposal {
     /// because a leader proposes ISR changes only once its log is usable.
     pub leader_recovery_state: LeaderRecoveryState,
     /// The high watermark, if the leader's records reach no follower. The controller may then
-    /// replace the leader, unless nothing has been committed since it last did so.
+    /// replace the leader, unless nothing has been committed since the controller last replaced a
+    /// stalled leader.
     pub stalled_at: Option<Offset>,
 }
 

@@ -233,8 +233,8 @@ impl Leader {
         self.settings.effective_min_isr(self.replication_factor)
     }
 
-    /// Returns whether `follower` may be slowed down: no write waits for it, and the partition has
-    /// a second copy and takes writes without it.
+    /// Returns whether `follower` may be slowed down: no write waits for the follower, and the
+    /// partition has a second copy and takes writes without this follower.
     #[must_use]
     pub fn may_pace(&self, follower: BrokerId, now: Monotonic) -> bool {
         let progress = self.followers.get(&follower);
@@ -503,9 +503,10 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// Records that this broker reaches neither the controller nor `brokers`. If one of them could
-    /// replace it, it is isolated until its leadership is confirmed. Without writes no follower
-    /// lags, so nothing else would reveal that.
+    /// Records that this broker reaches neither the controller nor `brokers`. If one of those
+    /// brokers is in the ISR and could take over, this leader counts as isolated until its
+    /// leadership is confirmed. Without writes no follower lags, so nothing else would reveal the
+    /// isolation.
     pub fn on_unreachable(&mut self, brokers: &Replicas, now: Monotonic) -> Step {
         self.unreachable = self.isr().committed() & brokers;
         if self.unreachable.is_empty() || self.isr().is_pending() {
@@ -599,7 +600,8 @@ impl Leader {
             leaving.len() + 1 == isr.len() && (2..=isr.len()).contains(&self.min_isr());
         let stalled_at = match self.stall.cause(self.settings.replica_lag_time_max, now) {
             LagCause::Stall if stops_writes => Some(self.high_watermark),
-            // The shrink would leave no follower to hand over to, so it waits for the next check.
+            // It is not yet known whether the leader is stalled. Shrinking now would leave no
+            // in-sync follower to hand leadership to, so wait for the next check.
             LagCause::Unknown if stops_writes => return None,
             _ => None,
         };
@@ -654,8 +656,9 @@ impl Leader {
         end >= self.high_watermark && end >= self.epoch_start
     }
 
-    /// While the ISR is too small, the high watermark stands still, so even a follower that receives
-    /// nothing has reached it. It would join, and make producers wait until it is removed again.
+    /// While the ISR is too small, the high watermark stands still, so even a follower that
+    /// receives nothing has reached the high watermark. Without this check, such a follower would
+    /// join the ISR, and producers would wait until it is removed again.
     #[cfg_attr(feature = "mutations", without(StuckFollowerJoins => true))]
     fn has_shown_progress(&self, progress: &FollowerProgress) -> bool {
         self.isr().committed().len() >= self.min_isr() || progress.kept_up()

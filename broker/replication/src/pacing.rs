@@ -16,7 +16,8 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 /// Periods follow the wall clock, so that all brokers pause at the same time.
 const PERIOD_MS: i64 = 1_000;
-/// One period in this many has the longest pause, to measure writes without background work.
+/// One period in this many is a probe: background work gets its minimum share, so that the latency
+/// of undisturbed writes can be measured.
 const PROBE_EVERY: i64 = 8;
 /// Writes count as undisturbed from this percentage of a period on, if work has paused in time.
 const UNDISTURBED_FROM: u8 = 75;
@@ -24,7 +25,7 @@ const UNDISTURBED_FROM: u8 = 75;
 const DRAIN: u8 = 20;
 /// How many percentage points a share can rise in one period. It can fall at once.
 const MAX_RISE: u8 = 10;
-/// Work may raise the mean latency of writes by half, or by this much if that is more.
+/// Background work may raise the mean latency of writes by half, or by this much if that is more.
 const MIN_ALLOWED_DELAY: Duration = Duration::from_micros(500);
 /// A disk without writes for this long is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
@@ -32,9 +33,11 @@ const IDLE_AFTER: Duration = Duration::from_secs(3);
 const HISTORY: usize = 3;
 /// How long a backlog is observed before its trend is judged.
 const TREND_WINDOW: Duration = Duration::from_secs(10);
-/// A window lasts this long only if nothing is transferred.
+/// A transfer counts as stalled if a measurement window lasts this long, which happens only if
+/// nothing is transferred.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// A rate over a shorter time would depend on where in a period it was measured.
+/// The shortest time over which a rate is measured. A shorter measurement would depend on how much
+/// of it fell into a pause.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// The percentage of each period in which background work may run.
@@ -42,7 +45,8 @@ const MIN_RATE_WINDOW: Duration = Duration::from_secs(2);
 pub struct Share(u8);
 
 impl Share {
-    /// Below half, so that the median write is undisturbed.
+    /// The smallest share. It is below half, so that the median write is not disturbed by
+    /// background work.
     pub const MIN: Self = Self(40);
     pub const FULL: Self = Self(100);
 
@@ -88,7 +92,8 @@ fn phase(at: Timestamp) -> u8 {
     (at.0.rem_euclid(PERIOD_MS) * 100 / PERIOD_MS) as u8
 }
 
-/// The latency of the writes in one part of the periods.
+/// The latency of writes in one part of each period: either while background work runs, or while it
+/// pauses.
 #[derive(Clone, Debug, Default)]
 struct Latency {
     total: Duration,
@@ -169,9 +174,11 @@ impl DiskPacer {
 /// What a leader tells a follower that is outside the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUp {
-    /// The leader's bytes from the fetch offset on. Without records, it is only a rough estimate.
+    /// The leader's bytes from the fetch offset on. If the response has no records, the number is
+    /// only a rough estimate.
     pub remaining_bytes: u64,
-    /// The share of the leader's disk, or `None` if the follower must not be paced at all.
+    /// The share of time that the leader's disk allows for background work, or `None` if the
+    /// follower must not be slowed down at all.
     pub share: Option<Share>,
 }
 
@@ -179,7 +186,8 @@ pub struct CatchUp {
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     remaining: u64,
-    /// When the window began, and the bytes that remained then. The first transfer begins one.
+    /// When the measurement window began, and the bytes that remained then. The first transfer
+    /// begins a window.
     window: Option<(Monotonic, u64)>,
     /// The bytes transferred in the window.
     transferred: u64,
@@ -187,7 +195,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The first transfer replaces the estimate `remaining`.
+    /// Starts with an estimate of the `remaining` bytes, which the first transfer replaces.
     #[must_use]
     pub fn new(remaining: u64) -> Self {
         Self {
@@ -201,7 +209,8 @@ impl Progress {
     /// Records that `bytes` of the `remaining` ones were transferred. Returns by how much the
     /// remainder has shrunk since the previous transfer.
     pub fn advance(&mut self, bytes: u64, remaining: u64, now: Monotonic) -> i64 {
-        // A partition that awaits its turn may yet be gaining, and `remaining` is then an estimate.
+        // Ignore an empty response. The partition may only be waiting for its turn in the fetcher,
+        // so it is not necessarily falling behind, and `remaining` is only an estimate.
         if bytes == 0 {
             return 0;
         }
@@ -217,8 +226,9 @@ impl Progress {
         previous.cast_signed() - self.remaining.cast_signed()
     }
 
-    /// Whether new records have taken up over half of the transfer, which is then no longer paced.
-    /// This lasts until it ends, because pacing it again would only make it fall behind again.
+    /// Whether the source has grown by more than half of the bytes transferred in a window. The
+    /// transfer is then no longer paced until it ends, because pacing would make it fall behind
+    /// again.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.is_behind
@@ -230,8 +240,8 @@ impl Progress {
     }
 }
 
-/// How fast all copies of a broker together gain on their leaders. Finished copies count too,
-/// because the others take over their bandwidth.
+/// How fast all of a broker's catching-up replicas together reduce their lag, in bytes. Replicas
+/// that have finished count too, because the remaining replicas take over their bandwidth.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GainRate {
     /// When the previous and the current window began, and the bytes gained since then.
@@ -242,7 +252,8 @@ impl GainRate {
     /// Records a result of [`Progress::advance`].
     pub fn record(&mut self, gained: i64, now: Monotonic) {
         let windows = self.windows.get_or_insert([(now, 0); 2]);
-        // A tight throttle may allow less than one batch in a window, which must then last longer.
+        // A tight throttle may allow less than one batch in a window, so a window does not end
+        // until some bytes have been gained.
         if gained == 0 {
             return;
         }

@@ -1,4 +1,5 @@
-//! Tells a leader whose records reach no follower from one whose followers are merely overloaded.
+//! Distinguishes a leader whose records reach no follower from a leader whose followers are merely
+//! overloaded.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ pub(crate) enum LagCause {
     Stall,
     /// A follower has advanced although it lags.
     Overload,
-    /// Neither has happened yet. A follower's lag can begin before the records' wait.
+    /// Neither a stall nor an overload is evident yet. A follower can begin to lag before records
+    /// have waited for the whole lag time.
     Unknown,
 }
 
@@ -23,7 +25,8 @@ pub(crate) struct StallWatch {
 }
 
 impl StallWatch {
-    /// Starts the wait of records, which a new leader or an append to a replicated log begins.
+    /// Starts timing how long records wait for the followers. The wait begins with a new leader, or
+    /// with an append to a fully replicated log.
     pub(crate) fn waiting_since(now: Monotonic) -> Self {
         Self {
             progressed_at: now,
