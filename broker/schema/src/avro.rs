@@ -34,8 +34,8 @@ impl Avro {
     }
 
     pub(crate) fn decode(&self, bytes: &[u8], json: &mut Json<'_>) -> Written {
-        // Confluent's Java serializer omits the length if the whole schema is `bytes`. Others write
-        // it if the schema has a logical type.
+        // Confluent's Java serializer omits the length if the whole schema is `bytes`. Other
+        // serializers write the length if the schema has a logical type.
         let mut input = Input(bytes);
         let has_length = input
             .zigzag()

@@ -65,7 +65,8 @@ fn reduce(value: &mut Value, depth: usize) -> Result<usize, String> {
     Ok(depth + inner?)
 }
 
-/// Gives Kafka Connect's decimal Avro's logical type, which converters omit if they know no precision.
+/// Adds Avro's `decimal` logical type to a Kafka Connect decimal. Converters omit the logical type
+/// if they know no precision.
 fn mark_connect_decimal(object: &mut Map<String, Value>) {
     let is_decimal = object
         .get("connect.name")

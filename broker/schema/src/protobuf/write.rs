@@ -15,7 +15,8 @@ use crate::time::{Fraction, SECOND_NANOS, Timestamp};
 pub(super) struct Writer<'a, 'out> {
     json: &'a mut Json<'out>,
     reader: Reader,
-    /// Leaves out absent fields, which make a small record of a type with many fields too large.
+    /// Whether to leave out absent fields. Writing their defaults can make the JSON of a small
+    /// record too large if its type has many fields.
     omits_defaults: bool,
 }
 
