@@ -78,8 +78,8 @@ fn read(
         let get = |key: &str| prefixed(&format!("{mechanism_name}.{key}")).or_else(|| get(key));
         check_classes(&get)?;
         // `connections.max.reauth.ms` can be set per mechanism, but a listener has only one value.
-        // Use the smallest non-zero value among its mechanisms.
-        // As in Kafka, a negative limit means none.
+        // Use the smallest non-zero value among its mechanisms. As in Kafka, a negative limit means
+        // no limit.
         let limit = match MAX_REAUTH.text(&get).parse::<i64>() {
             Ok(limit) => limit,
             Err(_) => MAX_REAUTH.number(&get)?,
