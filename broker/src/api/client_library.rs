@@ -38,16 +38,17 @@ impl ClientLibrary {
         self == Self::Librdkafka
     }
 
-    /// Whether the client can send a batch to a new leader before its first one has arrived. The Java
-    /// client can while the old leader is silent. It retries a refused batch only after all earlier
-    /// ones have completed, so one refusal restores the order.
+    /// Whether the client can send a batch to a new leader before the producer's first batch has
+    /// arrived. The Java client can do so while the old leader is silent. It retries a refused
+    /// batch only after all earlier ones have completed, so one refusal restores the order.
     pub fn overtakes_first_batch(self) -> bool {
         matches!(self, Self::Librdkafka | Self::Java)
     }
 }
 
-/// Whether the client may be a librdkafka that waits for a dead group coordinator, as 2.10 and later
-/// do (docs/adr/0019-a-silent-client-is-woken.md). An unknown version counts as one of those.
+/// Whether the client may be a librdkafka that waits for a dead group coordinator, as 2.10 and
+/// later do (docs/adr/0019-a-silent-client-is-woken.md). An unknown version counts as 2.10 or
+/// later.
 pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
     // Releases before 1.3 send no version, so a lower number is the version of something else.
     let unaffected = (1, 3)..(2, 10);
@@ -55,7 +56,8 @@ pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
         && !librdkafka_version(client).is_some_and(|version| unaffected.contains(&version))
 }
 
-/// Returns librdkafka's major and minor version, unless a binding has replaced it with its own.
+/// Returns librdkafka's major and minor version, unless a binding has replaced that version with
+/// the binding's own.
 fn librdkafka_version(client: &ApiVersionsRequest) -> Option<(u32, u32)> {
     let (name, version) = (
         &client.client_software_name,

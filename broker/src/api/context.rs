@@ -55,7 +55,8 @@ pub struct Context {
     pub pending_writes: Arc<PendingWrites>,
     /// The batches that were refused on this connection and that their producers will retry.
     pub refused_batches: Arc<RefusedBatches>,
-    /// When a fetch on this connection was last sent to look for another leader.
+    /// When a fetch on this connection last got an error that makes the client look for another
+    /// leader.
     pub redirects: Arc<Redirects>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,

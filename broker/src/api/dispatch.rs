@@ -64,7 +64,8 @@ pub struct Session {
     pause: Pause,
     client_id: Option<Arc<str>>,
     library: ClientLibrary,
-    /// Whether the client has the fault for which `offset_sender` closes connections.
+    /// Whether the client may be a librdkafka version that waits for a dead group coordinator, in
+    /// which case `offset_sender` may close the connection to wake it.
     may_stall: bool,
     offset_sender: OffsetSender,
     /// Whether ShareFetch was received, which may have opened a share session.
@@ -122,7 +123,8 @@ impl Dispatch {
         silences
     }
 
-    /// Whether another broker leads a partition of the transaction log that this one has a replica of.
+    /// Whether another broker leads a partition of the transaction log of which this broker has a
+    /// replica.
     fn has_successor(&self) -> bool {
         let (image, me) = (self.services.metadata.image(), self.services.config.node_id);
         let topic = image.topic(TRANSACTION_STATE);
@@ -313,7 +315,8 @@ impl Service for Dispatch {
             Login::Sasl(login) => match login.route(&self.services, &frame) {
                 Route::Handler => {}
                 Route::Close(reason) => {
-                    // A client whose session has expired only needs to connect again.
+                    // Count a refusal only before the first login. A client whose session has
+                    // expired only needs to connect again.
                     if let Some(api) = api_of(&frame).filter(|_| login.limits().awaiting_login) {
                         session.listed.usage.refused(api, CLOSED, Some(reason));
                     }

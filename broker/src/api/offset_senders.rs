@@ -16,14 +16,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The shortest silence before a disconnection. librdkafka looks up a coordinator at most this often.
+/// The shortest time that a connection must be idle before it is closed. librdkafka looks up a
+/// coordinator at most this often.
 const MIN_SILENCE: Duration = Duration::from_secs(1);
-/// The longest. It is librdkafka's `reconnect.backoff.max.ms`, so reconnecting is never delayed.
+/// The longest time that a connection may be idle before it is closed. This equals librdkafka's
+/// `reconnect.backoff.max.ms`, so reconnecting is never delayed.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
-/// How long a new connection is compared with the open transactions. It covers loading them, and
-/// closing the producer's previous connection.
+/// How long a new connection is compared with the open transactions. This is long enough to load
+/// the transactions, and to close the producer's previous connection.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
-/// How long after this broker's first connection a client may be reconnecting from before its start.
+/// For this long after the broker's first connection, a new connection may come from a client that
+/// was connected before the broker restarted.
 const RETURN_TIME: Duration = Duration::from_secs(12);
 /// How long all connections share the result of one pass over the transactions.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,10 +47,11 @@ pub fn silence_of(transaction: &Transaction, now: Timestamp) -> Option<Duration>
 /// The producers that send offsets in transactions which this broker coordinates.
 #[derive(Debug, Default)]
 pub struct OffsetSenders {
-    /// Those that have sent AddOffsetsToTxn on a connection that is still open, at most one per
-    /// connection, and whether the offsets have since reached the group coordinator.
+    /// The producers that have sent AddOffsetsToTxn on a connection that is still open, at most one
+    /// per connection, and whether the offsets have since reached the group coordinator.
     connected: Mutex<HashMap<ProducerId, Arc<AtomicBool>>>,
-    /// The others, as of the last scan.
+    /// The producers that are sending offsets but have no open connection, with the time of the
+    /// scan that found them.
     disconnected: Mutex<Option<(Instant, Silences)>>,
     first_connection: OnceLock<Instant>,
 }
@@ -59,15 +63,17 @@ impl OffsetSenders {
         }
     }
 
-    /// Returns the silence of `producer` if it has lost its connection, or without a producer the
-    /// shortest silence of all that have.
+    /// Returns how long the transaction of `producer` has been unchanged, if the producer has lost
+    /// its connection. If `producer` is `None`, returns the shortest such time among all
+    /// disconnected producers.
     #[cfg_attr(feature = "mutations", without(OffsetSendersAreWokenOnce => None))]
     fn disconnected_silence(
         &self,
         producer: Option<ProducerId>,
         scan: impl Fn() -> Silences,
     ) -> Option<Duration> {
-        // A scan can wait for a shard, and must not block further threads. The caller asks again.
+        // Do not wait for the lock: its holder may be in a scan that waits for a shard, and that
+        // must not block more threads. The caller asks again later.
         let mut cached = self.disconnected.try_lock()?;
         cached.take_if(|(at, _)| at.elapsed() >= SCAN_INTERVAL);
         let (_, silences) = cached.get_or_insert_with(|| {
@@ -86,12 +92,14 @@ impl OffsetSenders {
 /// What a connection's requests say about its client.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// It may have sent AddOffsetsToTxn on an earlier connection, or to an earlier coordinator. A
-    /// waiting producer reconnects without naming itself, unless it has partitions to add.
+    /// The client may have sent AddOffsetsToTxn on an earlier connection, or to an earlier
+    /// coordinator. A waiting producer reconnects without naming itself, unless it has partitions
+    /// to add.
     Unknown(Option<ProducerId>),
-    /// It has sent AddOffsetsToTxn, and no EndTxn since.
+    /// The client has sent AddOffsetsToTxn, and no EndTxn since.
     Sending,
-    /// It is not sending offsets, or this is not its connection to the transaction coordinator.
+    /// The client is not sending offsets, or this is not its connection to the transaction
+    /// coordinator.
     Other,
 }
 
@@ -102,7 +110,7 @@ pub struct OffsetSender {
     phase: Phase,
     /// This connection's entry in [`OffsetSenders::connected`].
     entry: Option<(ProducerId, Arc<AtomicBool>)>,
-    /// Has changed if a broker has left since the last AddOffsetsToTxn.
+    /// Signals a change if a broker has left the cluster since the last AddOffsetsToTxn.
     departures: watch::Receiver<()>,
     opened: Instant,
 }
@@ -163,7 +171,9 @@ impl OffsetSender {
             (Phase::Sending, Some((_, arrived))) => {
                 sleep(MIN_SILENCE).await;
                 if arrived.load(Relaxed) {
-                    // The application is merely slow, unless the response was lost.
+                    // The offsets have reached the group coordinator, so the application is
+                    // probably just slow. Wait longer, unless a broker leaves, which may have lost
+                    // the response.
                     let mut departures = self.departures.clone();
                     let rest = MAX_SILENCE.saturating_sub(MIN_SILENCE);
                     let _ = timeout(rest, departures.changed()).await;
@@ -174,12 +184,14 @@ impl OffsetSender {
                 while self.opened.elapsed() < SEARCH_TIME {
                     sleep(MIN_SILENCE).await;
                     if let Some(silence) = self.all.disconnected_silence(producer, &scan) {
-                        // Waiting as long again doubles the intervals. The decision is final, since
-                        // the client would stay connected here if the coordinator moved.
+                        // Wait as long as the transaction has already been unchanged, which doubles
+                        // the interval between disconnections. Do not check again afterwards: if
+                        // the coordinator moved meanwhile, the client would stay connected to this
+                        // broker.
                         return sleep_until(idle_since + silence.min(MAX_SILENCE)).await;
                     }
                     // A producer that missed the failover has returned to its old coordinator, and
-                    // asks for the new one only if this connection closes.
+                    // asks for the new coordinator only if this connection closes.
                     if let Some(uptime) = self.opened_soon_after_start()
                         && producer.is_none()
                         && has_successor()
@@ -193,7 +205,8 @@ impl OffsetSender {
         pending().await
     }
 
-    /// Returns how long after the broker's first connection this one opened, if that was soon.
+    /// Returns how long after the broker's first connection this connection opened, if that is less
+    /// than `RETURN_TIME`.
     fn opened_soon_after_start(&self) -> Option<Duration> {
         let uptime = self.opened - *self.all.first_connection.get()?;
         (uptime < RETURN_TIME).then_some(uptime)

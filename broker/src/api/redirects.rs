@@ -1,4 +1,5 @@
-//! Limits how often a leader that is cut off from the cluster sends a consumer to look for another.
+//! Limits how often a leader that is cut off from the cluster sends a consumer to look for another
+//! leader, by returning an error.
 //!
 //! The leader may not have been replaced. Then clients return at once after each error, and those
 //! that stop at the end of a partition never see that end. So between two errors, a connection gets
@@ -21,7 +22,7 @@ pub struct Redirects(Mutex<Latest>);
 #[derive(Debug, Default)]
 struct Latest {
     at: Option<Instant>,
-    /// Whether no fetch has begun since.
+    /// Whether the most recent fetch is the fetch that was redirected.
     is_previous_fetch: bool,
 }
 

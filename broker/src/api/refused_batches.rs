@@ -1,10 +1,11 @@
 //! Keeps a producer's batches from overtaking one that was refused on the same connection.
 //!
-//! If the first batch in flight is refused, neither of the log's responses to the second is safe
-//! with librdkafka. If the log appends it, as it does for a producer that it does not know, both are
-//! reported as delivered. If the log reports a gap, the producer gets a new epoch for all partitions
-//! and writes its unacknowledged batches again. A producer retries from its oldest unfinished batch,
-//! so batches are refused until the sequence stops rising.
+//! If the first batch in flight is refused, neither of the log's possible responses to the second
+//! batch is safe with librdkafka. If the log appends the second batch, as it does for a producer
+//! that it does not know, both batches are reported as delivered. If the log reports a gap, the
+//! producer gets a new epoch for all partitions and writes its unacknowledged batches again. A
+//! producer retries from its oldest unfinished batch, so batches are refused until the sequence
+//! stops rising.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -18,10 +19,11 @@ use parking_lot::Mutex;
 /// Entries remain when a leader moves, so all are dropped at this count.
 const MAX_ENTRIES: usize = 100_000;
 
-/// How often librdkafka retries a batch, at least, before its gap is reported. Unlike a deadline, a
-/// count does not run out while the client is stopped.
+/// The minimum number of times that librdkafka gets to retry a batch before the batch's sequence
+/// gap is reported. Unlike a deadline, a count does not run out while the client is stopped.
 pub const GAP_RETRIES: u8 = 10;
-/// For how long it retries, at least, because its backoff may be short.
+/// The minimum time for which librdkafka gets to retry a batch before its sequence gap is reported.
+/// A count alone is not enough, because the client's backoff may be short.
 const GAP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// A partition as the request names it, because the broker may not know its topic yet.
@@ -69,7 +71,7 @@ impl<'a> SequencedBatch<'a> {
 /// How a batch relates to the latest refused batch of its producer and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// No batch is refused.
+    /// The producer has no refused batch for this partition.
     Unrelated,
     /// The producer has gone back to its oldest unfinished batch.
     Retries,

@@ -45,7 +45,7 @@ pub(crate) struct ClockWatch {
 }
 
 impl ClockWatch {
-    /// Creates the task. From now on nothing expires until it has compared the clocks.
+    /// Creates the task. From now on no data expires until the task has compared the clocks.
     pub fn new(clock: Clock, cluster: &ClusterServices, http: Client) -> Self {
         clock.limit_expiry(WallOrigin::of(Now {
             wall: Timestamp(0),
@@ -112,7 +112,8 @@ impl ClockWatch {
 
     async fn ask_controller(&self, voter: &ControllerPeer) -> Option<(u64, WallOrigin)> {
         let sent = self.clock.machine_now();
-        // An older controller counts as agreeing. Otherwise no step could ever be confirmed.
+        // A controller of an older release does not report its time, and counts as agreeing with
+        // this machine. Otherwise no change of the clock could ever be confirmed.
         let wall = self.controllers.time(voter, sent.wall).await?;
         let is_fresh = self.clock.now().monotonic.since(sent.monotonic) < MAX_ROUND_TRIP;
         is_fresh.then(|| (voter.id, WallOrigin::of(Now { wall, ..sent })))

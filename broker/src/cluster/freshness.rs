@@ -11,7 +11,7 @@ use tracing::info;
 use super::controller_client::ControllerClient;
 use super::metadata_cache::MetadataCache;
 
-/// The time for the controller's response, and again for applying what is missing.
+/// The timeout for the controller's response, and separately for applying the missing metadata.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares this broker's metadata with the active controller's.
@@ -23,7 +23,8 @@ pub struct Freshness {
 
 impl Freshness {
     /// Returns `true` once the replicas have every change that was committed before this call.
-    /// `work` names what is postponed otherwise. Nothing is written, so this works on full disks.
+    /// `work` names the task that is postponed if the confirmation fails. Nothing is written, so
+    /// this works on full disks.
     #[cfg_attr(feature = "mutations", without(MetadataUnconfirmed => true))]
     pub async fn confirm(&self, work: &'static str) -> bool {
         let result = self.catch_up().await;

@@ -144,8 +144,8 @@ impl Membership {
         self.wake.notify_one();
     }
 
-    /// Returns the holds on `acks=1` writes. They may be read under a partition's lock, so never
-    /// take such a lock while they are borrowed.
+    /// Returns the holds on `acks=1` writes. Other code reads the holds under a partition's lock,
+    /// so taking a partition's lock while the holds are borrowed could deadlock.
     pub fn holds(&self) -> &watch::Sender<Holds> {
         &self.holds
     }
@@ -189,12 +189,13 @@ impl Membership {
         self.condition.lock().unreachable = brokers;
     }
 
-    /// Sets the leaders from which this broker fetches as much as it can.
+    /// Sets the leaders that have more records for this broker than its fetchers can transfer.
     pub fn set_saturated(&self, leaders: BTreeSet<BrokerId>) {
         self.condition.lock().saturated = leaders;
     }
 
-    /// Sets how the log directories respond. Returns whether that has changed.
+    /// Sets how promptly each log directory's disk completes syncs. Returns whether any status has
+    /// changed.
     pub fn set_syncs(&self, syncs: &BTreeMap<DirectoryId, SyncStatus>) -> bool {
         std::mem::replace(&mut self.condition.lock().syncs, syncs.clone()) != *syncs
     }

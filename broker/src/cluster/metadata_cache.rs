@@ -57,7 +57,7 @@ impl MetadataCache {
         *self.offset.borrow()
     }
 
-    /// Returns a time at which no change was committed that the image lacks.
+    /// Returns the latest time at which the image is known to have had every committed change.
     pub fn confirmed_at(&self) -> Timestamp {
         Timestamp(self.confirmed_at.load(Ordering::Acquire))
     }

@@ -118,7 +118,8 @@ impl Peers {
     }
 }
 
-/// Begins a request to another broker's `http.listener`, which any other broker refuses.
+/// Begins a request to another broker's `http.listener`, naming the recipient so that a wrong
+/// broker at that address refuses the request.
 pub(crate) fn post_to(http: &Client, broker: &BrokerImage, path: &str) -> RequestBuilder {
     let request = http.post(&broker.http, path);
     request.header(HEADER_TO, format!("broker-{}", broker.id))

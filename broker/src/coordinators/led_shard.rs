@@ -245,8 +245,9 @@ impl<C: Coordinated> LedShard<C> {
         }
     }
 
-    /// Waits until the controllers confirm that this broker still leads in the shard's epoch. What
-    /// the shard said before the call was then not outdated by a successor.
+    /// Waits until the controllers confirm that this broker still leads in the shard's epoch.
+    /// Success shows that no newer coordinator had taken over when the caller read the shard's
+    /// state.
     ///
     /// # Errors
     /// NOT_COORDINATOR, also if there is no confirmation within `timeout`.

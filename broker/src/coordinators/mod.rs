@@ -48,7 +48,7 @@ const _: () = assert!(TICK.as_millis() < MAX_TICK_INTERVAL.as_millis());
 
 /// The error for a transactional write whose verification a marker or a new leader epoch has
 /// invalidated. The transaction may well be open: a new coordinator repeats the markers of the
-/// previous one. So the client retries, and the write is verified again.
+/// previous coordinator. So the client retries, and the write is verified again.
 #[cfg_attr(feature = "mutations", without(
     InterruptedVerificationAborts => ErrorCode::TransactionAbortable
 ))]

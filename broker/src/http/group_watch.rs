@@ -198,7 +198,8 @@ impl GroupWatch {
         }
     }
 
-    /// Returns, by group and topic, the offsets that wait for members that have never committed.
+    /// Returns, by group and topic, the number of offsets in the topics that a group reads without
+    /// ever having committed.
     async fn never_committed(
         &self,
         groups: &[Overview],

@@ -138,8 +138,9 @@ pub(super) async fn nodes_only(
     }
 }
 
-/// An address such as `127.0.0.1` leads to a different broker on each machine, whose response would
-/// be taken for the recipient's. Earlier releases name no recipient.
+/// Whether a request names this broker as its recipient, or names no recipient, as earlier releases
+/// do. The check is needed because an address such as `127.0.0.1` leads to a different broker on
+/// each machine, and the wrong broker's response would be taken for the recipient's.
 fn is_meant_for(me: BrokerId, headers: &HeaderMap) -> bool {
     let recipient = headers.get(HEADER_TO);
     recipient.is_none_or(|name| name == format!("broker-{me}").as_str())

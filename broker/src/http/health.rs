@@ -22,7 +22,8 @@ use super::{archive_check, mirrors, repair};
 use crate::api::services::BrokerServices;
 use crate::replicas::salvage::Loss;
 
-/// Shorter than the controllers' timeout for the whole report.
+/// The timeout for each part of the report. It is shorter than the controllers' timeout for the
+/// whole report.
 const PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
@@ -100,7 +101,7 @@ async fn security(services: WeakServices) -> Response {
     }
 }
 
-/// Adds what only other nodes can tell to [`security_report`].
+/// Returns [`security_report`] with the findings that require probing other nodes.
 async fn probed_security_report(services: &HttpServices) -> SecurityReport {
     let mut report = security_report(services);
     if let Some(nodes) = &services.plaintext_nodes

@@ -56,7 +56,7 @@ struct Failure {
     at: Instant,
     api: ApiKey,
     error: &'static str,
-    /// The name, or else the id.
+    /// The topic's name, or its id if the response has no name.
     topic: Option<(String, Uuid)>,
     message: Option<String>,
 }

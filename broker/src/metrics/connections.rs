@@ -1,7 +1,8 @@
 //! The open and the recently closed connections, for the admin API's list of clients.
 //!
 //! Invariant: closed connections are kept as one entry per client, for a bounded number of clients.
-//! A refused client makes room only for another refused one, and reports count whoever made room.
+//! A refused client is evicted only by another refused client, and reports count the evicted
+//! clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -153,8 +154,8 @@ impl Connections {
         }
     }
 
-    /// Groups the connections by client, and returns the clients that `query` selects. Those that
-    /// an operator looks for are listed first.
+    /// Groups the connections by client, and returns the clients that `query` selects. The clients
+    /// that an operator most likely looks for, such as refused clients, are listed first.
     pub fn report(
         &self,
         query: &ClientQuery,
@@ -340,7 +341,7 @@ mod tests {
         request("old", 1)
             .usage
             .refused(ApiKey::Fetch, "UNSUPPORTED_VERSION", None);
-        // Its errors are no longer in the rates.
+        // After a minute, the old client's errors no longer count in the rates.
         tokio::time::advance(Duration::from_secs(60)).await;
         let _quiet = request("quiet", 1);
         for number in 0..1_100 {

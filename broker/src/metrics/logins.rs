@@ -32,13 +32,14 @@ metric_table! {
     }
 }
 
-/// Refusals are reported until this long after the last.
+/// Refused logins are reported until this long after the last refusal.
 const REFUSALS_REPORTED: Duration = Duration::from_secs(5 * 60);
 
 /// How many users, and how many distinct refusals, a listener remembers.
 const MAX_RECENT: usize = 256;
 
-/// Fewer refusals that may be this broker's fault are taken for accidents.
+/// The minimum number of refused logins that suggests a fault of this broker. Fewer refusals are
+/// treated as accidents.
 const MIN_SUSPICIOUS: u64 = 5;
 
 /// The logins on the listeners with TLS or SASL.
@@ -162,8 +163,8 @@ impl Logins {
     }
 }
 
-/// Drops the refusals that would wrongly put a listener without logins under suspicion. A client
-/// that retries an outdated password also breaks off a TLS handshake now and then.
+/// Drops the refusals that would wrongly suggest a broken listener when no login has succeeded. A
+/// client that retries an outdated password also breaks off a TLS handshake now and then.
 fn drop_incidental(refusals: &mut Vec<(&LoginRefusal, &Seen)>) {
     let named = refusals
         .iter()

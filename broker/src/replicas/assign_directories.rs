@@ -46,7 +46,7 @@ pub struct Placements {
     wake: Notify,
     /// Whether an assignment is queued or in flight.
     is_pending: watch::Sender<bool>,
-    /// Ends the linger for good.
+    /// Cancelled at shutdown. From then on, assignments are sent at once instead of being batched.
     flushing: CancellationToken,
 }
 

@@ -148,7 +148,8 @@ mod tests {
 
     use super::*;
 
-    /// A node that stopped with a clear message printed a panic just before it.
+    /// A cancelled task must not cause a panic, which would obscure the real reason why a node
+    /// stops.
     #[tokio::test]
     async fn a_cancelled_task_is_not_taken_for_one_that_panicked() {
         let task = tokio::spawn(std::future::pending::<()>());

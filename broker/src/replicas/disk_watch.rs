@@ -20,12 +20,14 @@ const CHECKS_PER_OPERATION: u32 = 11;
 /// it.
 const CHECKS_UNTIL_HUNG: u32 = 20;
 
-/// A sync shows for this many checks (3 s) that the disk works. That is less than a hang takes to
-/// detect, so a sync from before a shared slowdown is no evidence against another disk.
+/// A completed sync counts for this many checks (3 s) as proof that the disk works. Detecting a
+/// hang takes longer. So when shared storage slows down, an earlier sync cannot make one disk look
+/// healthy while another counts as hung.
 const CHECKS_IN_TIME: u32 = 12;
 
-/// A disk counts as late for twice as long as its late operation took, up to this many checks
-/// (30 s). When shared storage recovers, the other disks need that time to complete theirs.
+/// A disk counts as late for twice as long as its late operation took, up to this many checks (30
+/// s). When shared storage recovers, the other disks need that time to complete their own late
+/// operations.
 const MAX_LATE_CHECKS: u32 = 120;
 
 /// A disk is probed, if at all, after this many checks without a sync in time.
@@ -60,7 +62,8 @@ pub enum Usage {
 }
 
 impl Usage {
-    /// Returns the usage that follows from a disk's status and the controller's verdict on it.
+    /// Returns how the directory must be used, given its disk's status and the controller's verdict
+    /// on the disk.
     #[must_use]
     pub fn next(
         self,
@@ -138,8 +141,9 @@ impl DiskWatch {
         }
     }
 
-    /// Whether a probe would show something. A directory's sync can be fast while writes hang, so a
-    /// disk is not probed while it has work, or while it is late and may be about to count as hung.
+    /// Whether the disk should be probed by syncing its directory. A directory's sync can be fast
+    /// while writes hang, so a disk is not probed while it has work, or while it is late and may be
+    /// about to count as hung.
     pub fn needs_probe(&self) -> bool {
         self.seen.is_empty()
             && self.status() != SyncStatus::Late
@@ -269,7 +273,8 @@ mod tests {
         assert!(!watch.check(&[], 1));
     }
 
-    /// A probe that completed between two slow operations kept the disk from counting as hung.
+    /// A probe that completes between two slow operations would keep the disk from counting as
+    /// hung.
     #[test]
     fn only_an_idle_disk_that_is_not_late_is_probed() {
         // The operation in flight and for how many checks, and whether a probe is due afterwards.

@@ -15,8 +15,8 @@ use tracing::warn;
 use super::replica_manager::ReplicaManager;
 use crate::cluster::{Membership, MetadataCache};
 
-/// The bounds of the pause between two looks at the followers of the held partitions. Without a
-/// backlog, they need about one fetch.
+/// The shortest and the longest interval between two checks of the held partitions' followers. A
+/// follower without a backlog catches up in about one fetch.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -63,7 +63,8 @@ impl HoldWatch {
         }
     }
 
-    /// Reports new successors at once. Returns whether the controller waits for any.
+    /// Finds the successors of the held partitions, and sends a heartbeat at once if they have
+    /// changed. Returns whether the controller is waiting for the successors of any partition.
     async fn find_successors(&self) -> bool {
         let holds = self.membership.holds();
         let awaited: Vec<_> = holds.borrow().awaited().collect();
@@ -80,7 +81,7 @@ impl HoldWatch {
             for (item, successors) in found {
                 has_news |= holds.set_successors(item, successors);
             }
-            // This ends no hold, so the held writes need not be woken.
+            // Setting successors ends no hold, so do not notify the held writes.
             false
         });
         if has_news {
@@ -90,7 +91,8 @@ impl HoldWatch {
     }
 
     fn successors(&self, (topic_id, index): Key) -> Option<Successors> {
-        // The image is read first, because it is published after its replicas have been created.
+        // Read the image before looking up the replica. An image is published only after its
+        // replicas have been created, so a replica that is missing then really has no log.
         let image = self.metadata.image();
         if let Some(hosted) = self.replicas.get(topic_id, index) {
             // A locked partition is looked at again in the next poll.

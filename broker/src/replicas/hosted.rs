@@ -315,7 +315,8 @@ impl Hosted {
         result
     }
 
-    /// Kept apart from [`Self::step`], which is compiled once for each caller.
+    /// The non-generic work after a step. It is kept out of [`Self::step`], which is compiled once
+    /// for each caller.
     fn after_step(&self, partition: &mut Partition<AnyDir>, effects: &Effects) {
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
         self.note_damage(partition);

@@ -1,8 +1,9 @@
-//! Finds the brokers that this one cannot reach, for its heartbeats and the partitions it leads.
+//! Finds the brokers that this broker cannot reach, for its heartbeats and the partitions it leads.
 //!
 //! Any recent bytes of a response to a fetch show that a link works. Other brokers are probed,
-//! because one that has handed over its leaderships is no longer fetched from. Heartbeats also name
-//! the leaders whose links are saturated, because probes and records queue there without any fault.
+//! because a broker that has handed over its leaderships is no longer fetched from. Heartbeats also
+//! name the leaders whose links are saturated, because probes and records queue there without any
+//! fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,7 +74,9 @@ impl LinkWatch {
         }
     }
 
-    /// A broker that reaches the active controller would learn of a new leader from the metadata.
+    /// Tells the partitions that this broker leads which brokers are unreachable, but only while
+    /// heartbeats fail. A broker that reaches the active controller learns of a new leader from the
+    /// metadata.
     async fn notify_leaders(&self, failures: &Failures) {
         if failures.is_empty() || !self.membership.heartbeat_failed() {
             return;
@@ -115,8 +118,9 @@ fn record(failures: &mut Failures, broker: BrokerId, epoch: BrokerEpoch, cause: 
     }
 }
 
-/// A probe of a broker that was down says nothing about the link to its next process. The controller
-/// would take such a report for a broken link before the next probe could withdraw it.
+/// Drops the failed probes of brokers that have since restarted or left. Such a probe says nothing
+/// about the link to the broker's new process. The controller would take such a report for a broken
+/// link before the next probe could withdraw it.
 fn drop_outdated(failures: &mut Failures, image: &MetadataImage) {
     failures.retain(|id, epoch| {
         image.is_active(*id)

@@ -202,7 +202,8 @@ impl LogCleaner {
         let mut directories = BTreeMap::new();
         for hosted in self.replicas.all().iter().filter(|it| !it.hangs()) {
             let now = self.clock.earliest_now();
-            // The lock may be held by a write to a disk that is not yet known to hang.
+            // Do not wait for the partition's lock: a write may hold it on a disk whose hang has
+            // not been detected yet.
             hosted.try_with(|partition, _| {
                 let log = partition.log();
                 let least = f64::from(log.config().min_dirty_ppm) / 1e6;

@@ -120,7 +120,8 @@ impl Retention<'_> {
         let mut passes = every(period);
         let mut budget = EventBudget(EventBudget::BURST);
         while next_retention(&mut passes, dir, stop).await {
-            // The time is taken first, so that nothing more expires if the process is paused later.
+            // Read the time before confirming the metadata. If the process is paused after the
+            // confirmation, no more data then expires under settings that may be outdated.
             let now = self.clock.earliest_now();
             let confirmation = stop.run_until_cancelled(self.freshness.confirm("retention"));
             let Some(is_confirmed) = confirmation.await else {
@@ -162,7 +163,9 @@ async fn write_checkpoints(
             replicas.checkpoint(id);
             replicas.snapshot_producers(id, SNAPSHOT_INTERVAL);
             if is_first {
-                // A file counts as unused after one round, so only one loop may close files.
+                // A file counts as unused if it was not used between two calls of `close_unused`.
+                // So only one directory's loop may make that call, or files would be closed too
+                // early.
                 OpenFiles::of_process().close_unused();
             }
         })

@@ -42,8 +42,8 @@ impl Pacing {
         Self { disk, gain, state }
     }
 
-    /// Follows each change of the partition. A leader's write lasts until it is committed, and an
-    /// in-sync follower's until it is flushed.
+    /// Called after each change of the partition, to time its writes. A leader's write lasts until
+    /// it is committed, and an in-sync follower's write until it is flushed.
     pub(super) fn observe(&self, partition: &Partition<AnyDir>, effects: &Effects, clock: &Clock) {
         let mut state = self.state.lock();
         let epoch = Some(partition.leader_hint().leader_epoch);

@@ -123,7 +123,7 @@ pub struct FetchLimits {
 struct Shared {
     leader: BrokerId,
     client_id: String,
-    /// The class of its replicas, or `None` while no bulk fetchers may run.
+    /// The class of this fetcher's replicas, or `None` while no bulk fetchers may run.
     class: Mutex<Option<FetchClass>>,
     wake: Arc<Notify>,
     fetches: Mutex<FetcherSession<Arc<Hosted>>>,
@@ -185,7 +185,8 @@ impl FetchSize {
     /// for data.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
         if took > parked + TARGET_RESPONSE_TIME {
-            // Halving a limit that a large response did not reach would not shorten the next one.
+            // First lower the limit to the size of this response. Halving a limit that the response
+            // did not reach might not make the next response smaller.
             if came >= MIN_FETCH_BYTES {
                 self.bytes = self.bytes.min(came);
             }
@@ -252,7 +253,8 @@ struct DueRequests {
     flushing: Vec<Arc<Hosted>>,
     /// A partition is backing off, throttled or busy, and must be rechecked.
     waiting: bool,
-    /// How long the paced copies must wait. All pauses end at the same time.
+    /// How long the replicas whose catch-up is being slowed down must wait. All pauses end at the
+    /// same time.
     pause: Option<Duration>,
 }
 
@@ -289,7 +291,8 @@ impl LeaderFetcher {
         let wake = Arc::clone(&self.shared.wake);
         while !stop.is_cancelled() {
             let look_again = self.send_what_is_due();
-            // The pool locks the session, so this cannot happen while the requests are built.
+            // Reassign replicas here and not while the requests are built, because the pool locks
+            // the fetch session, which is already locked then.
             if !self.reclassified.is_empty()
                 && let Some(pool) = self.pool.upgrade()
             {

@@ -248,7 +248,7 @@ impl ReplicaManager {
         shares.min().unwrap_or_default()
     }
 
-    /// Returns how many bytes a second the replicas that catch up have lately gained on their leaders.
+    /// Returns by how many bytes a second the catching-up replicas have lately reduced their lag.
     pub(crate) fn copy_gain(&self) -> Option<i64> {
         let now = self.hosts.now().monotonic;
         self.hosts.copy_gain.lock().per_second(now)
@@ -285,8 +285,8 @@ impl ReplicaManager {
     /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
     /// now be reported to the controllers. An assignment can be reported once its log is durable,
     /// or if its directory has failed. An empty log in a failed directory is assigned to
-    /// `DirectoryId::LOST`. Since the log is empty, no records are lost. A replica on a hung disk is
-    /// reported without its sync, so that another one leads.
+    /// `DirectoryId::LOST`. Since the log is empty, no records are lost. A replica on a hung disk
+    /// is reported without its sync, so that another replica becomes the leader.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let mut by_directory: BTreeMap<DirectoryId, Vec<Placement>> = BTreeMap::new();
         for placement @ (_, _, directory) in placements {

@@ -50,7 +50,8 @@ pub struct BatchCache {
     hasher: RandomState,
 }
 
-/// Always keeps its newest batch, whatever its size.
+/// An LRU cache of decoded batches. It always keeps its newest batch, even one that exceeds the
+/// capacity.
 #[derive(Debug, Default)]
 struct Lru {
     capacity: usize,

@@ -54,7 +54,7 @@ pub struct Letter {
     pub record: RecordCopy,
 }
 
-/// What a letter takes from its record.
+/// The parts of a failed record that are copied into its dead letter.
 #[derive(Clone, Debug, Default)]
 pub struct RecordCopy {
     pub key: Option<Bytes>,
@@ -65,7 +65,8 @@ pub struct RecordCopy {
 impl From<&RawRecord<'_>> for RecordCopy {
     fn from(record: &RawRecord<'_>) -> Self {
         let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
-        // A letter that was sent back and fails again describes only its latest failure.
+        // Drop the failure headers of an earlier dead letter, so that a record that was sent back
+        // and fails again describes only its latest failure.
         let headers = record
             .headers()
             .filter(|(name, _)| !name.starts_with(HEADER_PREFIX.as_bytes()));

@@ -1,5 +1,5 @@
-//! Recently expired locks and discarded records. These outlive the instances that counted them, so
-//! that health still reports a group whose members have left.
+//! Recently expired locks and discarded records. The counts outlive the share-partitions that
+//! counted them, so that health still reports a group whose members have left.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// How long each kind is reported after it last happened.
+/// How long expired locks and discarded records are reported after the last occurrence.
 const LOCKS_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const DISCARDS_LIFETIME: Duration = Duration::from_secs(24 * 3600);
-/// The least time between two log lines about one kind in one share-partition.
+/// The least time between two log lines about the same kind of incident in one share-partition.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const CAPACITY: usize = 10_000;
 

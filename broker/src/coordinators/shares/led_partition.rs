@@ -136,7 +136,8 @@ impl LedPartition {
         self.refresh()?;
         let result = self.act(|it, now| it.acknowledge(member, batches, now))?;
         if result.is_err() {
-            // Late accepts take effect all the same.
+            // Even a refused request applies its accepts of records whose lock has expired, so the
+            // state may have changed.
             self.wake();
         }
         Ok(result)

@@ -12,7 +12,8 @@ use kuorum_protocol::{Monotonic, Offset};
 
 /// How long an observation is kept.
 const KEPT: Duration = Duration::from_secs(3600);
-/// Observations are thinned out until they are a quarter of their age apart, or at least this far.
+/// Old observations are thinned out. The allowed gap between two observations is a quarter of their
+/// age, or this duration if that is longer.
 const MIN_GAP: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -36,7 +37,7 @@ impl Arrivals {
         }
         ends.retain(|&(time, earlier)| earlier < end && at.since(time) < KEPT);
         ends.push((at, end));
-        // The one before the newest stays, because it is the bound for a group that keeps up.
+        // The second newest observation stays, because it is the bound for a group that keeps up.
         for middle in (1..ends.len().saturating_sub(2)).rev() {
             let (older, newer) = (ends[middle - 1].0, ends[middle + 1].0);
             if newer.since(older) <= MIN_GAP.max(at.since(newer) / 4) {

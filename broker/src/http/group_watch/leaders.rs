@@ -91,7 +91,8 @@ pub(super) struct PartitionOffsets {
     /// Whether the cluster has used transactions, whose markers take up offsets.
     #[serde(default)]
     pub may_have_markers: bool,
-    /// A time at which no unread record had arrived yet. The broker that asks adds this.
+    /// A time at which no unread record had arrived yet. The requesting broker fills in this field,
+    /// not the leader.
     #[serde(skip)]
     pub absent_at: Option<Timestamp>,
 }
@@ -209,7 +210,8 @@ impl Leaders {
         }
     }
 
-    /// Remembers the partition's end, and adds what its earlier ends say about the unread records.
+    /// Remembers the partition's end offset, and uses the end offsets seen earlier to add the last
+    /// time at which the unread records had not arrived yet.
     fn with_arrival(
         &self,
         image: &MetadataImage,

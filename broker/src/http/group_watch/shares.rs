@@ -166,7 +166,8 @@ impl GroupWatch {
         *known = lacking;
     }
 
-    /// Returns the partitions in which a group has lacked its state for longer than a new one does.
+    /// Returns the partitions in which a group has lacked its state for longer than a new group
+    /// needs to initialize.
     fn overdue(&self, image: &MetadataImage, group: &str) -> Vec<GroupPartition> {
         let (now, known) = (self.clock.now().monotonic, self.uninitialized.lock());
         let topics = known
@@ -207,8 +208,9 @@ impl GroupWatch {
         share_settings(&self.config.share, &self.leaders.metadata.image(), group)
     }
 
-    /// Makes leaders load the states of this broker that have failed records which are owed a letter.
-    /// Otherwise a leader that missed the failure would not write it until a member fetches.
+    /// Makes partition leaders load the share states stored on this broker that have failed records
+    /// with unwritten dead letters. Otherwise a leader that missed the failure would not write the
+    /// dead letter until a member fetches.
     pub(super) async fn resume_letters(&self) {
         loop {
             self.clock.sleep(LETTER_CHECK_INTERVAL).await;

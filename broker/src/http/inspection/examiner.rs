@@ -71,7 +71,8 @@ pub(super) struct Examiner {
     detail: Detail,
     matcher: Matcher,
     budget: Budget,
-    /// The current batch, kept while it waits for a schema: its offset, its payload, and whether that has a hit.
+    /// The current batch, kept while it waits for a schema: its offset, its payload, and whether
+    /// the payload may contain the search text.
     paused: Option<(Offset, Bytes, bool)>,
     found: ScannedPartition<TopicRecord>,
 }

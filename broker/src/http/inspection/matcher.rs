@@ -16,7 +16,8 @@ pub(super) struct Matcher {
     /// What a decoded key may be: the text, the text as a JSON string, or the text as compact JSON.
     decoded_keys: Vec<Vec<u8>>,
     search: Option<Substring>,
-    /// What the key and the search text stand for if they are an int, a long or a UUID.
+    /// The binary encodings of the key and of the search text, if they parse as an int, a long or a
+    /// UUID.
     binary_keys: Vec<Vec<u8>>,
     binary_searches: Vec<Vec<u8>>,
     /// The reason for the first [`Verdict::Undecoded`].

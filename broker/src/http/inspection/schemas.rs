@@ -97,7 +97,7 @@ pub(super) enum Decoded<'a> {
         id: SchemaRef,
         schema: &'a Schema,
         payload: Payload<'a>,
-        /// Why the JSON is only a guess. It is searched, but not shown.
+        /// Why the JSON is only a guess. Such JSON is searched, but not shown.
         doubt: Option<&'static str>,
     },
     /// The data in the format that the user chose.
@@ -109,7 +109,7 @@ pub(super) enum Decoded<'a> {
 pub(super) struct Decoder {
     registry: Option<Result<Registry, String>>,
     topic: String,
-    /// For values and for keys.
+    /// The formats that the user chose: first for values, then for keys.
     formats: [Option<DataFormat>; 2],
     /// For values and for keys, so that binary keys cannot use up the values' lookups.
     lookups: [Lookups; 2],
@@ -177,7 +177,9 @@ impl Decoder {
             return Ok(format.map_or(Decoded::Plain, |_| Decoded::Failed(NO_SCHEMA_ID)));
         };
         let Some(registry) = &self.registry else {
-            // Such a key is more often an integer, and what seems to be a GUID other binary data.
+            // Without a registry, treat doubtful cases as plain data. A key that seems to have a
+            // schema id is more often an integer, and an apparent schema GUID is more often other
+            // binary data.
             let is_unlikely =
                 format.is_none() && (is_key || (id.id().is_none() && bytes.starts_with(&[1])));
             return Ok(if is_unlikely {
@@ -220,7 +222,8 @@ impl Decoder {
                 payload,
                 doubt,
             },
-            // Neither the data nor the registry says that it has this schema.
+            // The schema id was only a guess and decoding failed, so treat the data as having no
+            // schema.
             Ok(Err(_)) if doubt.is_some() => Decoded::Plain,
             Ok(Err(error)) => {
                 self.error = error.to_string();

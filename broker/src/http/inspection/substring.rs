@@ -1,7 +1,7 @@
 //! Finds text in bytes, whatever its case and however a JSON encoder has escaped it.
 //!
-//! Most data needs only a search without ASCII case. It is unescaped and folded only if it has an
-//! escape or a letter that could be part of a match.
+//! Most data needs only a search that ignores ASCII case. Data is unescaped and case-folded only if
+//! it has an escape or a letter that could be part of a match.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,8 @@ pub(super) struct Substring {
 struct Text {
     folded: Finder<'static>,
     letters: BTreeSet<char>,
-    /// The page indents JSON, so text that is copied from it has spaces that the record may lack.
+    /// Whether the search text has a JSON member's name and colon. The web page indents JSON, so
+    /// text copied from the page has spaces that the record may lack.
     has_member: bool,
     needs_folding: bool,
 }
@@ -126,7 +127,8 @@ impl Text {
         }
     }
 
-    /// Whether `bytes` could have the text in another spelling than ASCII case accounts for.
+    /// Whether `bytes` could contain the text in a form that an ASCII case-insensitive search
+    /// misses, such as JSON escapes or non-ASCII letters in another case.
     fn may_be_disguised_in(&self, bytes: &[u8]) -> bool {
         let is_wanted =
             |letter: char| fold_letter(letter).any(|folded| self.letters.contains(&folded));

@@ -1,7 +1,7 @@
-//! Tells a client that is refused from one that meets the ordinary errors of a failover or a
-//! rebalance, and keeps its latest refusals.
+//! Distinguishes a client that is refused from a client that meets the ordinary errors of a
+//! failover or a rebalance, and keeps its latest refusals.
 //!
-//! Invariant: an error that clients cure by themselves counts only if it keeps coming.
+//! Invariant: an error that clients recover from by themselves counts only if it keeps coming.
 
 use std::cmp::Reverse;
 use std::time::Duration;

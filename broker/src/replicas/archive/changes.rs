@@ -26,7 +26,8 @@ pub(super) async fn run(archive: Arc<Archive>) {
     loop {
         let requested = archive.replicas.start_requested();
         let _ = timeout(archive.scan_interval(), requested).await;
-        // The time is taken first, so that nothing more expires if the process is paused later.
+        // Read the time before confirming the metadata. If the process is paused after the
+        // confirmation, no more data then expires under settings that may be outdated.
         let now = archive.clock.earliest_now();
         let expires =
             retention_at <= Instant::now() && freshness.confirm("retention of tiered topics").await;
@@ -111,8 +112,8 @@ impl Archive {
             code,
             ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownTopicId
         ) {
-            // The refusal can arrive before the election or deletion that caused it. Callers need
-            // that change to see that nothing has failed.
+            // The refusal can arrive before the election or deletion that caused it. Wait for that
+            // metadata change, so that callers can tell an ended leader epoch from a failure.
             let has_ended = |image: &MetadataImage| epoch_has_ended(image, change);
             self.metadata.wait_until(has_ended, left).await;
         }

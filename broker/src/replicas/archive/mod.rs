@@ -186,8 +186,8 @@ impl Archive {
         problems.insert(key, problem);
     }
 
-    /// Waits until `limit` admits `bytes`. Its rate is the setting `name`, which is `file` unless it
-    /// was changed at run time.
+    /// Waits until `limit` admits `bytes`. The rate is the dynamic value of the setting `name`, or
+    /// else `file`, the value from the configuration file.
     async fn throttle(&self, limit: &RateLimit, name: &str, file: u64, bytes: usize) {
         loop {
             let rate = (self.metadata.image()).live_number(self.config.node_id, name, file);

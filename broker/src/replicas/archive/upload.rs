@@ -22,7 +22,8 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
 
 const MAX_UPLOAD_TIME: Duration = Duration::from_secs(59 * 60);
-/// A long upload stops yielding, because it may hold up compaction and must end in time.
+/// An upload stops pausing for producers' writes after this long, because it may hold up compaction
+/// and must end in time.
 const MAX_PACED_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(archive: Arc<Archive>) {
@@ -312,7 +313,8 @@ impl Job<'_> {
         Ok(aborted)
     }
 
-    /// Yields to writes after reading `bytes` of the `remaining` ones, unless the upload is urgent.
+    /// Pauses in favour of producers' writes after reading `bytes` of the `remaining` ones, unless
+    /// the upload is urgent.
     async fn pace(&self, bytes: usize, remaining: u64) {
         let (hosted, clock) = (self.hosted, &self.archive.clock);
         let now = clock.now().monotonic;

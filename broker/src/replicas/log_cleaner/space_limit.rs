@@ -36,7 +36,7 @@ impl<'a> Allowance<'a> {
         }
     }
 
-    /// Returns a pace that fails before the allowance is exceeded.
+    /// Wraps `pace` so that it returns an error before compaction exceeds this allowance.
     pub(super) fn limit<P>(self, pace: P) -> SpaceLimit<'a, P> {
         SpaceLimit {
             pace,
@@ -52,7 +52,7 @@ impl<'a> Allowance<'a> {
             if self.space.room() >= needed {
                 break;
             }
-            // The pace fails when the broker stops.
+            // `advance` returns an error when the broker stops, which ends the wait.
             pace.advance(0)?;
             std::thread::sleep(FREED_POLL);
         }

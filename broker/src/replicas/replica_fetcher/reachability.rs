@@ -12,7 +12,8 @@ use super::LANES;
 /// limited because the leader may be healthy and unreachable only from this broker.
 pub(super) const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long a link counts as saturated after the last sign of it. This bridges a flush and a retry.
+/// How long a link counts as saturated after the last sign of it. This is long enough to cover the
+/// gap that a flush and a retry cause.
 const SATURATION_WINDOW: Duration = Duration::from_secs(10);
 
 /// A leader's reachability, judged by connection failures. Slow responses do not count, because a
@@ -91,7 +92,7 @@ impl Reachability {
     }
 
     /// Whether the leader has lately had more records than this fetcher could take at once. A link
-    /// that drops large packets never looks like this: its responses are small, or stop early.
+    /// that drops large packets never counts as saturated: its responses are small, or stop early.
     pub(super) fn is_saturated(&self) -> bool {
         let requests = self.in_flight.iter().flatten();
         let slow = requests.map(|request| request.received().filter(|read| *read > request.due));

@@ -45,7 +45,8 @@ impl ResponseHandler {
         }
     }
 
-    /// Returns the effect `journal_frame` instead of carrying it out.
+    /// Applies one partition of a response. Returns the `journal_frame` effect instead of carrying
+    /// it out, so that the caller can commit the journal once for all partitions.
     fn take_partition(
         &self,
         hosted: &Arc<Hosted>,
@@ -88,7 +89,8 @@ impl ResponseHandler {
                 partition.on_fetched(ticket, &fetched, now, effects);
                 let size = response_size(&fetched, catch_up, partition.log_view().log_end);
                 hosted.classifier.lock().observe(size, now.monotonic);
-                // After a late response, a new leader would report a copy that never ends.
+                // Ignore a response from an earlier leader epoch. This replica may be the leader by
+                // now, and would otherwise report forever that it is catching up.
                 if partition.leader_hint().leader_epoch == ticket.leader_epoch {
                     hosted.pacing.fetched(size, catch_up, now.monotonic);
                 }
@@ -97,7 +99,8 @@ impl ResponseHandler {
         };
         // If the leader's log starts at or after the fetch offset, its first batch may begin before
         // that offset. The follower then resets its log to begin with that batch, which blocks on
-        // the disk. So does a log that has missed a purge.
+        // the disk. A log is also reset if the leader has compacted away tombstones or markers that
+        // the log never received.
         let starts_within = fetched.log_start > Offset::ZERO && fetched.log_start >= ticket.offset;
         let may_begin_anew = appends && (starts_within || fetched.purged > ticket.offset);
         match fetched.diverging {
@@ -142,7 +145,8 @@ fn catch_up(data: &PartitionData) -> Option<CatchUp> {
     })
 }
 
-/// `log_end` is the follower's, after it has appended the records.
+/// Measures one partition's part of a response. `log_end` is the follower's log end after it has
+/// appended the records.
 fn response_size(fetched: &Fetched, catch_up: Option<CatchUp>, log_end: Offset) -> ResponseSize {
     let bytes = fetched.records.len() as u64;
     let first_batch = batches(&fetched.records).next().and_then(Result::ok);

@@ -203,8 +203,8 @@ async fn a_copy_changes_to_a_bulk_fetcher_and_pauses_as_its_leader_asks() {
     }
 }
 
-/// On a saturated link, a response has room for one partition's batch. The order once followed the
-/// number of the fetcher's wake-ups, which could put the same partition first every time.
+/// On a saturated link, a response has room for one partition's batch. The same partition must not
+/// be listed first every time, however often the fetcher wakes up.
 #[tokio::test]
 async fn the_partition_that_has_waited_longest_for_records_is_listed_first() {
     for wakeups in 0..3 {
@@ -228,7 +228,8 @@ async fn the_partition_that_has_waited_longest_for_records_is_listed_first() {
     }
 }
 
-/// A new session once asked for such records again, which halved what a saturated link carried.
+/// If a new session asked for such records again, a saturated link would carry them twice, which
+/// would halve its throughput.
 #[tokio::test(start_paused = true)]
 async fn records_that_are_still_arriving_are_not_requested_again() {
     let topic = Topic {

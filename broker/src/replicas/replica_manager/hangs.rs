@@ -1,7 +1,7 @@
 //! Reports how the disks respond, and carries out the controller's verdicts on hung ones.
 //!
-//! Invariant: a hung disk takes no replica out of use that is still in the ISR, unless its directory
-//! goes offline or an operation blocks the replica's lock.
+//! Invariant: a replica that is still in the ISR keeps being served on a hung disk, unless its
+//! directory goes offline or an operation blocks the replica's lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,8 @@ impl Hangs {
         let any_needed = (orders.hung.values()).any(|verdict| *verdict == HangVerdict::Needed);
         let any_restricted = (self.disks.values()).any(|disk| disk.usage == Usage::Restricted);
         if any_needed || any_restricted || self.has_hung_followers || !changed.is_empty() {
-            // This comes first, so that a restricted directory refuses no replica that stays.
+            // Update the replicas before switching a directory to restricted use, so that the
+            // replicas that are still in the ISR are served without a gap.
             let missed_some = self.update_replicas(&orders).await;
             self.has_hung_followers = any_needed || (self.has_hung_followers && missed_some);
         }
@@ -140,7 +141,7 @@ impl Hangs {
         missed_some
     }
 
-    /// Carries out a directory's change from the usage `before`.
+    /// Carries out the change of a directory's usage from `before` to its current value.
     fn switch(&self, directory: DirectoryId, before: Usage) {
         let Disk {
             dir, usage, watch, ..

@@ -1,7 +1,7 @@
 //! Applies metadata changes to the replicas, with one worker for each log directory.
 //!
 //! Invariant: a directory gets one change at a time, in order. No change waits for a disk that is
-//! known to hang. Such a directory gets the whole image once it responds.
+//! known to hang. Such a directory gets the whole image once its disk responds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ impl ReplicaManager {
         self.reconcile(&mut applying, delta).await;
     }
 
-    /// Applies the newest image again, to what `delta` names.
+    /// Applies the newest image again, to the parts that `delta` lists, or to everything without a
+    /// delta.
     pub(super) async fn apply_again(self: &Arc<Self>, delta: Option<MetadataDelta>) {
         let mut applying = self.applying.lock().await;
         // The initial image is empty, so every log would be mistaken for an unknown one.
@@ -121,7 +122,8 @@ impl ReplicaManager {
             return None;
         }
         self.behind.lock().insert(directory);
-        // Unless the controllers learn that these replicas do not exist, one of them may be a leader.
+        // The controllers must learn that these replicas have not been created. Otherwise one of
+        // them could be left as its partition's leader.
         for (topic_id, index) in self.set.placed_in(directory) {
             let partition = change.0.partition(topic_id, index);
             if partition.is_some_and(|it| it.directory(self.hosts.me) != Some(DirectoryId::LOST)) {

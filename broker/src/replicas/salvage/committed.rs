@@ -10,7 +10,8 @@ use kuorum_storage::salvage::{Item, SalvageOutcome};
 
 use super::{Entry, Salvage};
 
-/// Limits the report of records acknowledged alone, which one pause can cut from every partition.
+/// The most truncations of `acks=1` records that are reported. One pause of the broker can cause
+/// such a truncation in every partition.
 const MAX_REPORTED: usize = 1000;
 
 /// What a truncation removed.
@@ -61,7 +62,7 @@ impl Salvage {
         self.unsaved.lock().insert(key, truncation);
     }
 
-    /// Returns the truncations of one kind, first those that were not salvaged.
+    /// Returns the truncations of one kind, beginning with those whose records were not salvaged.
     pub fn truncations(&self, loss: Loss) -> Vec<CommittedTruncation> {
         let mut found: Vec<_> = (self.unsaved.lock().iter())
             .filter(|((kind, ..), _)| *kind == loss)

@@ -1,6 +1,6 @@
 //! The salvage store, which keeps and serves copies of the records that this broker's replicas
-//! truncated after unclean leader elections, or had acknowledged alone. Each saved range of records
-//! is called an item.
+//! truncated after unclean leader elections, or had acknowledged with `acks=1` before they were
+//! replicated. Each saved range of records is called an item.
 //!
 //! Invariant: the files are the source of truth, and all other state can be rebuilt from them.
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
@@ -264,8 +264,9 @@ impl Salvage {
     }
 
     /// Returns the saved copies of truncated records that must be deleted because of the age, size
-    /// or count limits, each with the reason. Those that were acknowledged alone go first, so that
-    /// they never displace committed records, and otherwise the oldest.
+    /// or count limits, each with the reason. Copies of uncommitted `acks=1` records are deleted
+    /// first, so that they never displace committed records. Otherwise the oldest copies are
+    /// deleted first.
     fn too_many(&self, image: &MetadataImage) -> Vec<(ItemId, &'static str)> {
         let now = self.clock.earliest_now().wall;
         let entries = self.entries.read();

@@ -303,7 +303,7 @@ async fn the_oldest_goes_first() {
     made(3, now - 1, "unclean");
     made(2, now, "unclean");
     made(9, now - 2, "unclean");
-    // Records that were never committed displace none that were, although they are newer.
+    // Uncommitted records do not displace committed records, even if they are newer.
     made(10, now + 1, salvage::ACKNOWLEDGED_ALONE);
     small.scan(Some(&MetadataImage::default()));
     let kept: Vec<i32> = small

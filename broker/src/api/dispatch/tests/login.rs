@@ -226,7 +226,7 @@ async fn a_client_that_is_too_old_or_does_not_log_in_is_listed_as_refused() {
         match client_id {
             "wrong" => assert!(client.log_in(1, &plain("alice", "no"), None).await.is_err()),
             "unconfigured" => assert!(!client.is_served().await),
-            // It leaves in the middle of its login.
+            // The client disconnects in the middle of its login.
             _ => assert_eq!(client.handshake(1, "PLAIN").await, 0),
         }
         client.dispatch.disconnected(client.session);

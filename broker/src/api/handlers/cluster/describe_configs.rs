@@ -227,8 +227,8 @@ fn values(
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
     let is_sensitive = value.key.is_sensitive();
-    // A value from a file, or a list of throttled replicas, can be too long for the protocol. It is
-    // not cut, because tools write back what they have read.
+    // A value from a file, or a list of throttled replicas, can be too long for the protocol. Such
+    // a value is hidden instead of truncated, because tools write back what they have read.
     let is_shown = |value: &String| !is_sensitive && value.len() <= MAX_STRING_BYTES;
     // A topic config can have several broker-level synonyms, each with a built-in default. Like
     // Kafka, list only the default of the first synonym.

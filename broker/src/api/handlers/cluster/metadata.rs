@@ -228,7 +228,8 @@ pub(super) struct Cluster<'a> {
 
 impl Cluster<'_> {
     /// Names the leader even if it is unreachable. librdkafka caches "no leader", and for a topic
-    /// that it neither reads nor writes, fails every offset query for minutes without asking again.
+    /// that it neither reads nor writes, it then fails every offset query for minutes without
+    /// asking again.
     #[cfg_attr(feature = "mutations", without(
         MetadataHidesLostLeader if self.who.lost.contains(&BrokerId(partition.leader)) => BrokerId::NONE.0
     ))]

@@ -48,8 +48,9 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
         .collect()
 }
 
-/// Returns the brokers that Metadata lists: those in service or, if there is none, the fenced ones.
-/// librdkafka forgets every address that a response omits, and would have none left to ask.
+/// Returns the brokers that Metadata lists: those in service or, if no broker is in service, the
+/// fenced brokers. librdkafka forgets every address that a response omits, and would have no broker
+/// left to ask.
 #[cfg_attr(feature = "mutations", without(MetadataListsNoBroker => nodes_in_service(image, listener)))]
 pub fn nodes_to_list(image: &MetadataImage, listener: &str) -> Vec<Node> {
     let in_service = nodes_in_service(image, listener);

@@ -32,7 +32,8 @@ pub async fn join_group(
     };
     let outcome = ask(cx, &access, request, version).await;
     if matches!(outcome, Err(ErrorCode::NotCoordinator)) {
-        // Kafka repeats the member id only if it has reached the group.
+        // Kafka echoes the request's member id only if the request has reached the group, which is
+        // not the case with NOT_COORDINATOR.
         asked_as.clear();
     }
     // An error response normally repeats the member id from the request. If the group uses the

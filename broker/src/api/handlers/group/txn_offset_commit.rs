@@ -161,8 +161,8 @@ fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
         ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_SINCE => {
             ErrorCode::InvalidTxnState
         }
-        // Older clients fail after CONCURRENT_TRANSACTIONS, and franz-go aborts.
-        // After COORDINATOR_LOAD_IN_PROGRESS, all retry without looking up the coordinator again.
+        // Older clients fail after CONCURRENT_TRANSACTIONS, and franz-go aborts. After
+        // COORDINATOR_LOAD_IN_PROGRESS, all clients retry without looking up the coordinator again.
         ErrorCode::ConcurrentTransactions => {
             error_for_version(version, ErrorCode::CoordinatorLoadInProgress)
         }

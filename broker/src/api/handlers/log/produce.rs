@@ -63,7 +63,8 @@ pub async fn produce(
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
     let timeout = match request.timeout_ms {
-        // Kafka acknowledges a write to a single replica without any wait, but here it is flushed.
+        // With a timeout of zero, Kafka still acknowledges a write to a single replica, because it
+        // has nothing to wait for. Kuorum waits for a flush, so it needs a longer timeout.
         ..=0 if acks == Some(Acks::All) => pending_writes::MAX_WAIT,
         ms => Duration::from_millis(u64::try_from(ms).unwrap_or(0)),
     };
@@ -162,7 +163,8 @@ enum State {
     ToDo(Bytes, Option<VerificationGuard>),
     /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),
-    /// The leader holds `acks=1` writes.
+    /// The batch waits, because the leader is delaying `acks=1` writes while its leadership may
+    /// change.
     Held(holding::HeldBatch),
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.

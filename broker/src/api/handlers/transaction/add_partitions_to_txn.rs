@@ -53,8 +53,8 @@ pub async fn add_partitions_to_txn(
         };
     }
     let mut response = AddPartitionsToTxnResponse::default();
-    // One at a time, so that a request cannot start an unbounded number of writes. Leaders and
-    // stock clients send only one.
+    // Handle the transactions one at a time, so that a request cannot start an unbounded number of
+    // writes. Leaders and stock clients send only one transaction per request.
     for asked in request.transactions {
         let verdicts = decide(cx, &asked, cx.is_node).await;
         response
@@ -144,8 +144,8 @@ fn refused(cx: &Context, partitions: &Partitions, is_leader: bool) -> Option<Ver
 }
 
 /// Returns the error for the valid partitions of a refused request. An unknown partition may be so
-/// new that this broker has not heard of it. Clients retry that one, but librdkafka and sarama abort
-/// if another has OPERATION_NOT_ATTEMPTED.
+/// new that this broker has not heard of it. Clients retry the unknown partition, but librdkafka
+/// and sarama abort the transaction if another partition has OPERATION_NOT_ATTEMPTED.
 #[cfg_attr(feature = "mutations", without(
     UnknownPartitionAborts => ErrorCode::OperationNotAttempted
 ))]

@@ -56,8 +56,9 @@ async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Prod
 
 /// Returns the error for a commit that finds no open transaction, usually because it has timed out.
 ///
-/// Both errors end a Java producer, but Kafka Streams replaces it only after PRODUCER_FENCED, and
-/// otherwise shuts down (KAFKA-20785). The Rust client continues only after INVALID_TXN_STATE.
+/// Both errors end a Java producer, but Kafka Streams replaces the producer only after
+/// PRODUCER_FENCED, and otherwise shuts down (KAFKA-20785). The Rust client continues only after
+/// INVALID_TXN_STATE.
 fn nothing_to_commit(library: ClientLibrary, version: i16) -> ErrorCode {
     match (library, version) {
         (ClientLibrary::Java, EPOCH_BUMP_SINCE..) => ErrorCode::ProducerFenced,
@@ -67,10 +68,10 @@ fn nothing_to_commit(library: ClientLibrary, version: i16) -> ErrorCode {
 
 /// Returns the error for an abort that finds no open transaction.
 ///
-/// librdkafka, which sends versions 0 and 1, also aborts a transaction whose first AddPartitionsToTxn
-/// is still in flight, and may then be refused. INVALID_TXN_STATE is fatal to it, but after
-/// UNKNOWN_PRODUCER_ID it gets a new epoch and continues. Success would be false for a client that
-/// aborts because it missed the response to its commit.
+/// librdkafka, which sends versions 0 and 1, also aborts a transaction whose first
+/// AddPartitionsToTxn is still in flight, and may then be refused. INVALID_TXN_STATE is fatal to
+/// librdkafka, but after UNKNOWN_PRODUCER_ID it gets a new epoch and continues. Reporting success
+/// would be wrong for a client that aborts because it missed the response to its commit.
 fn nothing_to_abort(version: i16) -> ErrorCode {
     match version {
         0..=1 => ErrorCode::UnknownProducerId,

@@ -22,8 +22,9 @@ use crate::replicas::parked_fetch::{Interest, ParkedFetch};
 /// ahead sends its acknowledgements only after the response.
 const HOLDER_WAIT: Duration = Duration::from_millis(5);
 
-/// After a crash, a record's last delivery waits for a member that has run for a multiple of this.
-/// The multiple differs between brokers, so that their last deliveries do not meet in one poll.
+/// After a worker crash, a record's last delivery attempt goes only to a member that has been
+/// running for a multiple of this time. The multiple differs between brokers, so that last attempts
+/// from several brokers do not end up in the same poll.
 const SETTLING_STEP: Duration = Duration::from_millis(500);
 
 /// A share session's use of a share-partition, which keeps it loaded.
@@ -44,11 +45,13 @@ pub struct Fetch<'a> {
     pub max_bytes: usize,
     /// Returns how many of the wanted bytes the broker has memory for.
     pub grant: &'a (dyn Fn(usize) -> usize + Sync),
-    /// Whether a leader that is cut off may send this member to look for another.
+    /// Whether a leader that is cut off from the cluster may return an error that makes this member
+    /// look for another leader.
     pub may_redirect: bool,
     pub taken_records: AtomicUsize,
     pub taken_bytes: AtomicUsize,
-    /// Set once the response has a record in its last delivery, and must get no other.
+    /// Set once the response has a record in its last delivery attempt. No other record may then be
+    /// added.
     pub is_exclusive: AtomicBool,
 }
 

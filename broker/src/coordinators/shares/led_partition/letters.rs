@@ -153,7 +153,8 @@ impl LedPartition {
             .ok()?
     }
 
-    /// Writes the letters of the blocked records below `end`, which retention is waiting to remove.
+    /// Writes the dead letters of the blocked records below `end`, which retention is waiting to
+    /// remove.
     pub fn expire_blocked(&self, end: Offset) {
         if let Ok(records @ 1..) = self.change(|state, _| state.expire_blocked(end)) {
             let (group, topic) = (&*self.key.group, &*self.log.hosted.topic);

@@ -65,7 +65,7 @@ impl LedPartition {
                         .instant(now.monotonic + it.settings().lock_duration),
                 );
                 // While the records were read, another partition may have added to the response, or
-                // one of them may have gone to another member and reached its last delivery.
+                // one of the records may have gone to another member and reached its last delivery.
                 it.tick(now);
                 let offered = it.heads(fetch.member, heads.len(), 1, fetch.isolation(settled_at));
                 selection

@@ -1,8 +1,8 @@
 //! Keeps retention from removing failed records before their dead letters are written.
 //!
 //! Only a loaded share-partition knows its failed records. So after an election, and after a
-//! share-partition was unloaded, retention waits until the groups' stored states were read and
-//! those that owe a letter are loaded.
+//! share-partition was unloaded, retention waits until the groups' stored states were read and the
+//! share-partitions with an unwritten dead letter are loaded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::replicas::hosted::Hosted;
 /// For how many partitions the stored states are read at a time.
 const CONCURRENT_SEARCHES: usize = 256;
 
-/// The partitions whose hold may have to change.
+/// The partitions whose retention hold may have to change.
 #[derive(Default)]
 struct Holds(BTreeMap<Key, Hold>);
 
@@ -33,7 +33,8 @@ struct Hold {
     hosted: Arc<Hosted>,
     /// The share-partitions of the groups that have a dead-letter topic.
     groups: Vec<Arc<LedPartition>>,
-    /// Set once `groups` has all that owed a letter in this leader epoch.
+    /// The leader epoch in which `groups` was found to include every share-partition with an
+    /// unwritten dead letter.
     complete_in: Option<LeaderEpoch>,
 }
 
@@ -77,10 +78,11 @@ impl SharePartitions {
         }
     }
 
-    /// Returns the partitions that this broker leads and whose retention waits for a search.
+    /// Returns the partitions that this broker leads and whose retention waits for the stored share
+    /// states to be read.
     fn awaiting_holds(&self) -> Vec<(Arc<Hosted>, LeaderEpoch)> {
         let image = self.resources.metadata.image();
-        // A cluster without such groups does not pay for visiting every replica.
+        // If no group has a dead-letter topic, skip the cost of visiting every replica.
         if image.dead_letter_groups().next().is_none() {
             return Vec::new();
         }
@@ -96,7 +98,7 @@ impl SharePartitions {
         awaiting.collect()
     }
 
-    /// Loads the share-partitions of one partition that owe letters.
+    /// Loads the share-partitions of one partition that have unwritten dead letters.
     async fn search(
         &self,
         hosted: Arc<Hosted>,
@@ -119,7 +121,8 @@ impl SharePartitions {
 
     fn keys_with_letters(&self, hosted: &Hosted) -> Vec<ShareKey> {
         let image = self.resources.metadata.image();
-        // Reading a state would create this topic.
+        // Without the share state topic there is no stored state, and reading a state would create
+        // the topic.
         if image.topic(SHARE_GROUP_STATE).is_none() {
             return Vec::new();
         }
@@ -160,13 +163,14 @@ impl Hold {
         }
     }
 
-    /// Tells retention what to keep, and makes the letters due that it waits for. Returns whether
-    /// this must be repeated.
+    /// Tells retention which records to keep, and makes the dead letters due that retention is
+    /// waiting for. Returns whether this method must be called again.
     fn apply(&mut self, now: Now) -> bool {
         let mut groups = self.groups.clone();
         groups.retain(|group| group.writes_letters());
         let lowest = groups.iter().filter_map(|it| it.retention_hold()).min();
-        // Only now, because a share-partition that has ended reports no hold.
+        // Check for ended share-partitions only after reading the holds. A share-partition that
+        // ends reports no hold, so checking first could miss its failed records.
         let count = groups.len();
         groups.retain(|group| !group.has_ended());
         let wanted = self.hosted.try_with(|log, _| {

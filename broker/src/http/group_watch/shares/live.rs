@@ -22,7 +22,7 @@ use crate::http::group_watch::GroupWatch;
 pub(crate) const PATH_LIVE: &str = "/internal/v1/groups/share-partitions";
 /// How long a query waits for its share-partition to load.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(400);
-/// A longer key is shown by its start.
+/// A longer key is cut to this many characters.
 const MAX_KEY_CHARS: usize = 100;
 
 #[derive(Debug, Serialize, Deserialize)]

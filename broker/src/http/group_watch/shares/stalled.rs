@@ -1,5 +1,5 @@
 //! Finds the members of share groups that send heartbeats but have stopped fetching, because their
-//! application hangs. Their partitions would otherwise have no reader beside idle members.
+//! application hangs. Their partitions would otherwise go unread while other members are idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +25,8 @@ impl GroupWatch {
             for (group, members) in &quiet {
                 let before = previous.remove(group).unwrap_or_default();
                 let stalled = members & &before;
-                // If the group has moved, its new coordinator finds them.
+                // The error can be ignored: if the group has moved, its new coordinator finds the
+                // stalled members itself.
                 let _ = self.coordinators.act(group, |shard, _, _| {
                     shard.set_stalled_members(group, stalled)
                 });

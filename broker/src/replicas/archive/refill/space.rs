@@ -1,7 +1,7 @@
 //! Decides whether a disk has room for a refill.
 //!
 //! Invariant: refills that cannot all fit leave half of the disk to the live topics. The archive
-//! still serves the records of those that do not start.
+//! still serves the records of the refills that do not start.
 
 use kuorum_storage::Space;
 
@@ -9,9 +9,9 @@ use kuorum_storage::Space;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub all: u64,
-    /// The refill in question, and those that go before it because they are smaller.
+    /// The size of this refill plus the smaller refills, which run before it.
     pub up_to_own: u64,
-    /// What all of them have on the disk already.
+    /// The bytes that all these refills have already downloaded to the disk.
     pub downloaded: u64,
 }
 

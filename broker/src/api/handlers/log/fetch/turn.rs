@@ -108,7 +108,8 @@ pub(super) struct Reading<'a> {
     pub(super) limits: Limits,
     pub(super) parked: Arc<ParkedFetch>,
     began: Instant,
-    /// Whether a leader that is cut off may send this consumer to look for another.
+    /// Whether a leader that is cut off from the cluster may return an error that makes this
+    /// consumer look for another leader.
     may_redirect: bool,
     /// Cancelled when the same fetcher sends a newer fetch.
     newer_fetch: Option<CancellationToken>,

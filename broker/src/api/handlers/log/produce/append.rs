@@ -51,7 +51,8 @@ pub(super) fn append_one(
     // not spend time validating the batch.
     hosted.admit(acks).map_err(PartitionError::Partition)?;
     let order = sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch));
-    // The refused batch may have been retried at another leader since.
+    // The earlier, refused batch may since have been retried at another leader. This batch may be
+    // appended if the log already has all of the producer's earlier batches.
     let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
     if order == Order::Overtakes && !BatchView::parse(&records).is_ok_and(follows) {
         return Err(PartitionError::Overtakes);
@@ -167,7 +168,8 @@ impl Append<'_> {
         // so the leader epoch may have changed.
         (partition.admit(self.acks)).map_err(PartitionError::Partition)?;
         if self.acks == Acks::Leader {
-            // The clock is read again, because the process may have been paused since.
+            // The clock is read again, because the process may have been paused since the request
+            // arrived.
             let (holds, now) = (self.cx.membership.holds(), self.cx.clock.now().monotonic);
             (partition.check_not_held(&holds.borrow(), now)).map_err(PartitionError::Partition)?;
         }
@@ -205,7 +207,8 @@ impl Append<'_> {
         }
     }
 
-    /// Whether a gap gets a retriable error this time.
+    /// Whether a sequence gap gets a retriable error this time, instead of
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER.
     fn refuses_gap(&self, verdict: Verdict) -> bool {
         match (verdict, self.sequenced) {
             (Verdict::DeferGap, Some(batch)) => {

@@ -14,7 +14,7 @@ use crate::api::context::Context;
 pub(super) struct HeldBatch {
     pub(super) batch: ValidBatch,
     pub(super) guard: Option<VerificationGuard>,
-    /// When it is refused if the hold has not ended.
+    /// When the batch is refused if the hold has not ended by then.
     pub(super) until: Monotonic,
 }
 

@@ -1,8 +1,8 @@
 //! Decides when an idempotent producer's batch gets a retriable error, because an earlier batch of
 //! that producer may still arrive.
 //!
-//! The log alone would append such a batch or report a gap, and both make stock clients lose or
-//! repeat records (docs/internals/transactions.md).
+//! The log alone would append such a batch or report a sequence gap, and either outcome makes stock
+//! clients lose or repeat records (docs/internals/transactions.md).
 
 use kuorum_partition::ProducerHistory;
 use kuorum_storage::producer_state::REMEMBERED_BATCHES;
@@ -39,14 +39,16 @@ pub(super) fn decide(batch: BatchFacts) -> Verdict {
     let is_retry = batch.order == Order::Retries;
     match (batch.history, batch.library) {
         (ProducerHistory::NoEarlierLeader, _) => Verdict::ReportGap,
-        // If the old leader dropped the producer's first batch, the log cannot see the gap. The
-        // producer may also just have expired, so its retry is accepted.
+        // The log does not know this producer, so it cannot see a gap if the old leader dropped the
+        // producer's first batch. Refuse the batch once. Its retry is accepted, because the
+        // producer's state may simply have expired.
         (ProducerHistory::Unknown, library)
             if library.overtakes_first_batch() && !batch.is_first && !is_retry =>
         {
             Verdict::Refuse
         }
-        // The old leader cannot have dropped more batches than a producer has in flight.
+        // The old leader cannot have dropped more batches than a producer has in flight. This
+        // leader has already appended that many, so the gap is real.
         (ProducerHistory::WroteHere(REMEMBERED_BATCHES..), _) => Verdict::ReportGap,
         (_, library) if library.reorders_batches() => Verdict::DeferGap,
         // A binding can hide librdkafka's name, so every client gets one retry.

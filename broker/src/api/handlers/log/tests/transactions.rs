@@ -105,7 +105,8 @@ async fn a_sequence_of_an_ended_transaction_is_refused() {
     assert_eq!(write(&broker, 5, 2).await, 4, "nothing was appended");
 }
 
-/// The transaction may have ended at a successor, and the batch belong to the next one.
+/// The transaction may have ended at a newer leader, and the batch may belong to the next
+/// transaction.
 #[tokio::test]
 async fn a_transactional_duplicate_is_acknowledged_only_by_a_confirmed_leader() {
     let broker = TestBroker::with(&[Topic::default()]).await;

@@ -87,7 +87,8 @@ async fn a_batch_whose_verification_is_interrupted_is_retried() {
 }
 
 /// The coordinator knows of one committed transaction. Each row has a request that may belong to a
-/// later one: an EndTxn with its outcome or else a verification, and whether its epoch is newer.
+/// later transaction: either an EndTxn with its outcome or a verification, and whether its epoch is
+/// newer.
 #[tokio::test]
 async fn only_a_confirmed_coordinator_gives_final_responses() {
     use ErrorCode::{InvalidTxnState, NotCoordinator, ProducerFenced, TransactionAbortable};
