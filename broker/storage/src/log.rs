@@ -110,7 +110,8 @@ pub struct Log<D: Dir> {
     producers: Producers,
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
-    /// See [`Self::purged`]. It is not stored, so an opened log assumes the worst.
+    /// See [`Self::purged`]. The offset is not stored on disk, so a log that was just opened
+    /// assumes that any committed tombstone or marker may have been removed.
     purged: Offset,
     aborted: AbortedIndex<D>,
     deleted: DeletedFiles,
@@ -311,8 +312,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Like [`Self::fail_segment`], for an operation that has changed the log halfway. Damage then
-    /// fails the log too.
+    /// Like [`Self::fail_segment`], for an operation that has changed the log halfway. The log is
+    /// then inconsistent, so even a corruption error takes the log directory offline.
     fn fail_halfway(&self, what: &'static str, error: SegmentError) -> LogError {
         match self.fail_segment(what, error) {
             damage @ LogError::Corrupt { .. } => self.fail(what, io::Error::other(damage)).into(),

@@ -962,7 +962,8 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let Some(meta) = dir.read_file(META_PROPERTIES)? else {
         return Ok(Err(LogDirsError::Unformatted { path }));
     };
-    // A dead disk must cost its own directory, whereas a wrong identity prevents the start.
+    // Report an unreadable file as a disk error, which takes only this directory offline. Parsing
+    // it would give a wrong identity, which keeps the whole broker from starting.
     crate::disk::bad_blocks::ensure_readable(&meta)?;
     let has_journal = has_journal_version(&String::from_utf8_lossy(&meta));
     let meta = match identity(path.clone(), &meta, cluster_id, node_id) {

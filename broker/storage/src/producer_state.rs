@@ -211,8 +211,8 @@ impl ProducerStates {
     ///
     /// A transactional batch is a duplicate only within the open transaction. After an abort,
     /// librdkafka gives new records the sequences of batches that got no response. Acknowledging
-    /// them would lose them. Appending them is wrong too, because a delayed batch of the ended
-    /// transaction looks the same.
+    /// such a batch as a duplicate would lose the new records. Appending it is wrong too, because a
+    /// delayed batch of the ended transaction looks the same.
     ///
     /// # Errors
     /// `OutOfOrderSequence`, `ReusedSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`,

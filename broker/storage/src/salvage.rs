@@ -1,5 +1,6 @@
 //! Salvage: keeps the records that a replica truncates after an unclean election, or that it had
-//! acknowledged alone, until an operator decides what to do with them.
+//! acknowledged with `acks=1` before they were replicated, until an operator decides what to do
+//! with them.
 //!
 //! Segments are hard-linked where possible, because truncation must not wait for gigabytes to be
 //! copied. The rest is copied within size and time bounds.
@@ -38,8 +39,9 @@ pub use contents::{Contents, Mark, Skipped, Summary, Visit};
 /// The subdirectory of a log directory that holds salvaged items. An item is a copy of records that
 /// was saved before a truncation removed them.
 pub const SALVAGE: &str = "salvage";
-/// Marks, in its cause, an item with records that a deposed leader had acknowledged with `acks=1`.
-/// It omits the batches of idempotent producers, which retry them, so a replay would repeat them.
+/// Text in a salvage item's cause that marks records which a deposed leader had acknowledged with
+/// `acks=1`. Such an item omits the batches of idempotent producers: those producers retry their
+/// batches, so replaying the item would duplicate them.
 pub const ACKNOWLEDGED_ALONE: &str = "acknowledged with acks=1";
 /// The name of an item's metadata file.
 const ITEM: &str = "item";
@@ -112,8 +114,8 @@ pub struct Item {
     pub topic: String,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// The leader epoch of the unclean election that made these records diverge. Without one, the
-    /// leader epoch in which they were truncated.
+    /// The leader epoch of the unclean election that made these records diverge. If there was no
+    /// unclean election, the leader epoch in which they were truncated.
     pub unclean_epoch: LeaderEpoch,
     /// The offset of the first saved record. The first saved batch may contain earlier records,
     /// which are ignored.

@@ -68,8 +68,9 @@ pub(crate) fn mark_stale<D: Dir>(dir: &D, segments: &mut [Segment<D>]) -> io::Re
     Ok(())
 }
 
-/// Marks the closed segments below `closed_at`, where a clean shutdown left the log, if the log goes on
-/// beyond it. A backup was then copied over newer files, and brought its own list of segments along.
+/// Marks the closed segments below `closed_at`, where a clean shutdown left the log, if the log
+/// continues beyond that offset. Such a log means that a backup was copied over newer files, so the
+/// stored list of segments is the backup's.
 pub(crate) fn mark_overwritten<D: Dir>(
     dir: &D,
     segments: &mut [Segment<D>],

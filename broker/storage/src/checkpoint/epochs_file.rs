@@ -117,8 +117,8 @@ impl EpochsFile {
     }
 
     /// Like [`Self::write_below`], but returns the text for the caller to write without the log's
-    /// lock. Returns `None` while [`Self::flushed`] may write the file, since the two must not
-    /// overlap.
+    /// lock. Returns `None` while [`Self::flushed`] may write the file, since the two writes must
+    /// not overlap.
     pub(crate) fn begin_write(&mut self, end: Offset) -> Option<String> {
         let is_due = (self.trusted_below..end).contains(&self.accurate_below);
         (is_due && self.unknown.is_empty()).then(|| {

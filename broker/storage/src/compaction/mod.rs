@@ -157,8 +157,8 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Counts new delete horizons from `time`. A horizon is stored, so one that counted from a clock
-    /// that is behind would pass early.
+    /// Counts new delete horizons from `time`. A horizon is stored, so a horizon computed from a
+    /// clock that is behind would expire too early.
     #[must_use]
     pub fn with_horizons_from(mut self, time: Timestamp) -> Self {
         self.horizons_from = time;

@@ -66,7 +66,8 @@ impl Drop for SlotGuard<'_> {
 }
 
 impl DiskActivity {
-    /// Creates the tracker of a real disk, whose operations sleep during a shortage.
+    /// Creates the tracker of a real disk, whose operations sleep while they wait for file
+    /// descriptors, memory or space.
     pub(super) fn of_real_disk() -> Self {
         Self {
             shortage: ShortageWait::new(true),

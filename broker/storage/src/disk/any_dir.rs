@@ -1,8 +1,8 @@
 //! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
 //!
-//! Each call is forwarded exactly once, except if it meets a shortage, a bad block or a vanished
-//! directory. The cost per system call is one dynamic dispatch, plus tracking the operation in
-//! [`DiskActivity`].
+//! Each call is forwarded exactly once, except if it meets a shortage (of file descriptors, memory
+//! or space), a bad block or a vanished directory. The cost per system call is one dynamic
+//! dispatch, plus tracking the operation in [`DiskActivity`].
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -41,7 +41,8 @@ struct Disk {
 }
 
 impl Disk {
-    /// Runs and tracks an operation that is safe to repeat. The watchdog sees its wait as a hang.
+    /// Runs and tracks an operation that is safe to repeat. If the operation waits for file
+    /// descriptors, memory or space, the disk watchdog sees that wait as a hung disk.
     fn run<R>(&self, operation: impl FnMut() -> io::Result<R>) -> io::Result<R> {
         self.activity.track(|| self.run_untracked(operation))
     }
@@ -219,8 +220,9 @@ impl AnyDir {
         Ok(space)
     }
 
-    /// Makes operations wait out long shortages, and not only brief ones. Returns `None` for a
-    /// simulated directory, whose shortage cannot end while its thread waits.
+    /// Makes operations keep retrying through a long shortage of file descriptors, memory or space,
+    /// instead of failing after a few seconds. Returns `None` for a simulated directory, whose
+    /// shortage cannot end while its thread waits.
     pub fn wait_out_shortages(&self) -> Option<ShortageWaitGuard> {
         self.as_path()?;
         Some(self.activity().shortage.enable())
@@ -232,7 +234,8 @@ impl AnyDir {
         self.activity().shortage.finish_recovery();
     }
 
-    /// Runs `operation`, and once more if it found the directory gone and that could be created again.
+    /// Runs `operation`. If it fails because the directory is gone, and the directory can be
+    /// created again, runs `operation` a second time.
     fn in_existing<R>(&self, operation: impl Fn() -> io::Result<R>) -> io::Result<R> {
         match operation() {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.recreate()? => {
@@ -242,7 +245,8 @@ impl AnyDir {
         }
     }
 
-    /// Returns whether the directory is pinned, and exists now.
+    /// Creates a pinned directory again after it has vanished. Returns whether the directory is
+    /// pinned and now exists.
     fn recreate(&self) -> io::Result<bool> {
         let parent = self.pinned_in.as_ref().map(|parent| parent.lock());
         let Some(Some(parent)) = parent.as_deref() else {
@@ -408,7 +412,8 @@ impl AnyFile {
     }
 }
 
-/// Leaves a bad block or a shortage to the blocking read that follows.
+/// Turns an error from a bad block or a resource shortage into `WouldBlock`, so that the caller
+/// falls back to a blocking read, which handles both cases.
 fn leave_to_blocking_read(error: io::Error) -> io::Error {
     match bad_blocks::is_cause_of(&error) || is_shortage(&error) {
         true => io::ErrorKind::WouldBlock.into(),

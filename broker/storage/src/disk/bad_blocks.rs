@@ -14,7 +14,8 @@ use rustix::io::Errno;
 use super::dir::DirFile;
 
 const BLOCK_BYTES: u64 = 4096;
-/// Not zero, which recovery takes for space that was never written.
+/// The byte that replaces unreadable data. It is not zero, because recovery treats zeros as space
+/// that was never written.
 const FILL: u8 = 0xFF;
 
 /// Whether a read may have failed because of a bad block.
@@ -23,8 +24,8 @@ pub(super) fn is_cause_of(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
 }
 
-/// Repeats a failed read one block at a time, and fills in those that fail again. Sets
-/// `has_failed` if it does. Returns the byte count, like [`DirFile::read_full_at`].
+/// Repeats a failed read one block at a time, and fills in the blocks that fail again. Sets
+/// `has_failed` if any block was filled in. Returns the byte count, like [`DirFile::read_full_at`].
 pub(super) fn read_around(
     file: &dyn DirFile,
     buf: &mut [u8],
@@ -53,7 +54,7 @@ pub(super) fn read_around(
     Ok(done)
 }
 
-/// Fails if nothing of a file could be read.
+/// Fails if a file's `contents` are all filler bytes, which means that no block could be read.
 pub(crate) fn ensure_readable(contents: &[u8]) -> io::Result<()> {
     match !contents.is_empty() && contents.iter().all(|byte| *byte == FILL) {
         true => Err(Errno::IO.into()),

@@ -98,7 +98,7 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Ends [`Self::pinned_in`] for all clones, before the directory is renamed or removed on purpose.
     fn unpin(&self) {}
     /// Returns a handle for writing a copy that can be abandoned. Its writes fail at once on a full
-    /// disk, where they might otherwise wait for the space that the copy itself holds.
+    /// disk, because waiting could mean waiting for the space that the copy itself occupies.
     #[must_use]
     fn without_space_wait(&self) -> Self {
         self.clone()
@@ -266,7 +266,8 @@ impl RealDir {
 
     fn sync_names(&self, path: &Path) -> io::Result<()> {
         let dir = self.files.retry_on_shortage(|| File::open(path))?;
-        // Without its errno, a failed sync does not count as a shortage and is not repeated.
+        // Drop the errno, so that a failed sync is not mistaken for a resource shortage and
+        // repeated.
         dir.sync_all()
             .map_err(|cause| io::Error::new(cause.kind(), cause))
     }

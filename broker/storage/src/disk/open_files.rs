@@ -197,8 +197,9 @@ impl OpenFiles {
         closed.is_some()
     }
 
-    /// Runs an operation that needs a descriptor. On a shortage, retries for as long as it can
-    /// close files. Waiting is left to the caller, which then holds no file's lock.
+    /// Runs an operation that needs a descriptor. If descriptors run out, closes idle files and
+    /// retries until no file is left to close. Any waiting is left to the caller, so that no file's
+    /// lock is held during the wait.
     pub(crate) fn retry_on_shortage<R>(
         &self,
         mut take: impl FnMut() -> io::Result<R>,
@@ -218,7 +219,8 @@ impl OpenFiles {
             let all = ring.slots.len();
             ring.sweep(all, EVICTION_BATCH, 0)
         };
-        // Operations that wait might be the only ones that would sync these files.
+        // If no synced file could be closed, sync and close unsynced files here. Nothing else may
+        // sync them, because the operations that would do so may be waiting for a descriptor.
         let unsynced = found.unsynced.iter().take(EVICTION_BATCH);
         let wanted = unsynced.filter(|_| found.closed.is_empty());
         let closed = wanted.filter(|file| self.sync_and_close(file)).count();
@@ -382,8 +384,9 @@ impl CachedFile {
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // The file was deleted and could not be reopened. A read treats that as damage. But
-            // the broker never writes to a file that it has deleted, so for a write it is a failure.
+            // The file was deleted and could not be reopened. A read treats the missing file as
+            // damage. But the broker never writes to a file that it has deleted, so for a write the
+            // missing file is a disk failure.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

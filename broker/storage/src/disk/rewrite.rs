@@ -19,7 +19,8 @@ pub(crate) fn rewrite(file: &impl DirFile, mut from: u64) -> io::Result<()> {
         let until = end.min(chunk + CHUNK);
         let bytes = file.read_up_to((until - from) as usize, from)?;
         if has_filler(file) {
-            // The disk may still have the bytes that could not be read.
+            // Stop rewriting: filler would overwrite bytes that could not be read but that the disk
+            // may still have.
             return file.sync_data();
         }
         // Use new pages, in case the file system has left the failed write's state on the old ones.

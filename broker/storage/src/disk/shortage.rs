@@ -1,11 +1,11 @@
 //! Repeats a disk operation that fails for lack of descriptors, memory or space.
 //!
-//! A failed operation would take its log directory offline, or end a controller. A waiting one is
-//! handled as a hung disk: leadership moves away, and the node resumes when the operation
-//! completes. After [`MAX_WAIT`] the operation does fail.
+//! A failed operation would take its log directory offline, or end a controller. A waiting
+//! operation is handled as a hung disk: leadership moves away, and the node resumes when the
+//! operation completes. After [`MAX_WAIT`] the operation does fail.
 //!
-//! Invariant: a sync that has reached the disk is never repeated, because a second one would
-//! succeed without writing. Its error does not count as a shortage.
+//! Invariant: a sync that has reached the disk is never repeated, because a second sync would
+//! succeed without writing. The error of such a sync does not count as a shortage.
 
 use std::io;
 use std::sync::{Arc, Once, Weak};
@@ -21,24 +21,25 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Long enough for an operator to react, because a node needs a restart after a failed operation.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
-/// The limit while a node starts or stops, when no heartbeat would report the wait.
+/// The longest wait while a node starts or stops, when no heartbeat would report the wait.
 const BRIEF_WAIT: Duration = Duration::from_secs(5);
 
 /// A shorter wait is not logged.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
-/// While this exists, a directory's operations wait out long shortages. Dropping it makes them
-/// fail, so that the node can shut down.
+/// While this guard exists, a directory's operations keep retrying through long shortages. Dropping
+/// the guard makes the waiting operations fail, so that the node can shut down.
 #[derive(Debug)]
 #[must_use]
 pub struct ShortageWaitGuard {
     _is_running: Arc<()>,
 }
 
-/// The waiting of one disk's operations.
+/// Decides how long one disk's operations wait for file descriptors, memory or space.
 #[derive(Debug)]
 pub(super) struct ShortageWait {
-    /// Unset for a simulated disk, which counts attempts instead of time.
+    /// Whether to sleep between attempts. False for a simulated disk, which counts attempts instead
+    /// of time.
     sleeps: bool,
     is_running: Mutex<Weak<()>>,
     first_failed_read: Once,

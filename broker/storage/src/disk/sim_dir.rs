@@ -24,7 +24,7 @@ use crate::disk::space::Space;
 
 const SECTOR: usize = 512;
 const ROOT: u64 = 0;
-/// The failed attempts that stand for 2.5 s without descriptors.
+/// The number of failed attempts that simulates 2.5 s without file descriptors.
 const ATTEMPTS_WITHOUT_DESCRIPTORS: u64 = 25;
 
 /// An error that leaves the disk unchanged, and that a later attempt may not meet.
@@ -32,7 +32,7 @@ const ATTEMPTS_WITHOUT_DESCRIPTORS: u64 = 25;
 pub enum PassingError {
     /// `EMFILE`. Any operation can meet it, because idle files are closed and opened again.
     ProcessDescriptors,
-    /// `ENFILE`, likewise.
+    /// `ENFILE`, which any operation can meet too.
     SystemDescriptors,
     /// `ENOMEM`, from any operation.
     Memory,
@@ -138,7 +138,8 @@ struct Disk {
     failed_syncs: u64,
     failing_writes: u32,
     full: bool,
-    /// While descriptors are short, the failed attempts since one last succeeded.
+    /// While descriptors are short, the failed attempts to open a file since the last successful
+    /// attempt.
     refused_opens: Option<u64>,
     passing: Option<Passing>,
     has_hard_links: bool,
@@ -536,8 +537,8 @@ impl SimDir {
         self.disk.lock().failing_writes += 1;
     }
 
-    /// Makes reads of part of a file fail with `EIO`, also after a crash. As on a real disk, a write
-    /// there cures it.
+    /// Makes reads of part of a file fail with `EIO`, also after a crash. As on a real disk,
+    /// overwriting that part makes it readable again.
     ///
     /// # Errors
     /// If there is no such file.
@@ -579,8 +580,8 @@ impl SimDir {
         self.disk.lock().refused_opens = Some(0);
     }
 
-    /// Makes some attempts fail with `error`. They are numbered from 0 and from now on, counting
-    /// only the operations that this kind of error can hit.
+    /// Makes some attempts fail with `error`. `failing` gives their numbers. The next attempt has
+    /// the number 0, counting only the operations that this kind of error can hit.
     pub fn fail_attempts(&self, error: PassingError, failing: Range<u64>) {
         self.disk.lock().passing = Some(Passing {
             error,

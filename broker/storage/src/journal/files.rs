@@ -117,7 +117,8 @@ impl<D: Dir> Files<D> {
 
     /// Creates an empty ring whose first frame will be at `tail`. Returns the handles for commits.
     pub(super) fn create(&mut self, layout: Layout, tail: u64) -> io::Result<Vec<D::File>> {
-        // The logs can do without a ring, so filling it does not wait for space.
+        // The logs work without the journal's ring file, so on a full disk creating the file fails
+        // at once instead of waiting for space.
         let ring = self.dir.without_space_wait().create_file(JOURNAL)?;
         let files = [self.dir.open(JOURNAL)?, self.open_header_file()?];
         let handles = (0..MAX_COMMITS).map(|_| self.dir.open(JOURNAL));

@@ -21,9 +21,10 @@ use crate::segment::{CLEANED, INDEX, LOG, SWAP, Segment, TIME_INDEX, file_name};
 
 const COMPACT: &str = "compact";
 
-/// On a full disk, a log is compacted once one in this many of its bytes is dirty.
+/// On a full disk, a log is compacted once its dirty ratio reaches 1 divided by this number.
 const DIRTY_SHARE_WHEN_FULL: u32 = 20;
-/// A smaller active segment is not worth rolling for its space.
+/// On a full disk, the active segment is rolled for compaction only if it has at least this many
+/// bytes. A smaller segment would free too little space.
 const MIN_ROLLED_WHEN_FULL: u64 = 1024 * 1024;
 
 impl<D: Dir> Log<D> {
@@ -32,13 +33,14 @@ impl<D: Dir> Log<D> {
         self.cleaned
     }
 
-    /// Returns an offset from which on no tombstone or transaction marker has been removed. The
-    /// records below it are committed.
+    /// Returns the purge offset: compaction has removed no tombstone or transaction marker at or
+    /// above this offset. The records below it are committed.
     pub fn purged(&self) -> Offset {
         self.purged.min(self.end_offset())
     }
 
-    /// Notes that batches are copied from a log that is purged up to `offset`.
+    /// Notes that batches are copied from a log that may have lost tombstones and transaction
+    /// markers to compaction below `offset`.
     pub fn inherit_purged(&mut self, offset: Offset) {
         self.purged = self.purged.max(offset);
     }
@@ -194,7 +196,8 @@ impl<D: Dir> Log<D> {
         self.defer(COMPACT, move |dir| {
             release()?;
             for base in compacted.bases.iter().filter(|_| is_delayed) {
-                // The swap needs the old names.
+                // Link the file instead of renaming it, because the swap below still needs the old
+                // name.
                 keep_linked(dir, *base);
             }
             // Reads use the old files until the job is applied, after they have lost their names.
@@ -248,9 +251,9 @@ impl<D: Dir> Log<D> {
     }
 }
 
-/// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens them.
-/// It also replaces the later segments at `others`. `kept` is the base offset of a replaced segment
-/// whose log file stays, with its new name.
+/// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens
+/// them. The segment also replaces the later segments at `others`. `kept` is the base offset of a
+/// replaced segment whose log file must be kept, together with the name to keep that file under.
 pub(super) fn swap_files<D: Dir>(
     dir: &D,
     segment: Segment<D>,
@@ -267,9 +270,9 @@ pub(super) fn swap_files<D: Dir>(
     dir.sync()?;
     let mut from = suffix;
     if !others.is_empty() || kept.is_some() {
-        // The replacement takes several steps. First rename the new segment to the `.swap`
-        // suffix, so that recovery completes the replacement after a crash. Then remove the old
-        // segments in `others` before giving it its final name, or two segments would hold the
+        // The replacement takes several steps. First rename the new segment to the `.swap` suffix,
+        // so that recovery completes the replacement after a crash. Then remove the old segments in
+        // `others` before giving the new segment its final name, or two segments would hold the
         // same offsets.
         dir.rename(&name(LOG, suffix), &name(LOG, SWAP))?;
         dir.sync()?;

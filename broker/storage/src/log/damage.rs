@@ -1,10 +1,11 @@
 //! What a log knows about its damage, and the checks that find it.
 //!
-//! Whoever meets bad bytes only *suspects* an offset. A *survey* of its segment then finds the
-//! exact ranges, which [`repair`](super::repair) fetches from other replicas.
+//! Code that reads bad bytes only marks the offset as *suspect*. A scan of the whole segment,
+//! called a *survey*, then finds the exact ranges, which [`repair`](super::repair) fetches from
+//! other replicas.
 //!
-//! Invariant: a damaged log is not compacted. Retention stops at the damage, unless that is an
-//! unreadable block or the disk is full.
+//! Invariant: a damaged log is not compacted. Retention stops at the damage, unless the damage is
+//! an unreadable block or the disk is full.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -188,8 +189,8 @@ impl<D: Dir> Log<D> {
         ranges
     }
 
-    /// Returns the first damage that retention must leave to a repair. An unreadable block may be
-    /// retried for minutes, which retention does not wait for.
+    /// Returns the first damaged offset at which retention must stop and wait for a repair.
+    /// Unreadable blocks do not count, because they may be retried for minutes.
     pub(super) fn retention_limit(&self) -> Option<Offset> {
         let is_unreadable = |offset: &Offset| {
             let segment = self.segments.from(*offset).first();
@@ -379,7 +380,8 @@ impl<D: Dir> Log<D> {
         segment.may_be_stale |= found.has_other_size && base < self.cleaned;
         if segment.log.has_failed_reads() && !segment.is_damaged() {
             tracing::info!(dir = self.dir.path(), %base, "a segment can be read again");
-            // A mark that is left only causes a rewrite after a restart.
+            // The error is ignored, because a leftover suspect file only causes the segment to be
+            // rewritten after a restart.
             let _ = self.dir.remove(&file_name(base, SUSPECT));
         }
         let file = Arc::clone(&segment.log);

@@ -1,8 +1,9 @@
-//! Extends a log backwards with earlier batches, which are first collected in a log of their own.
+//! Extends a log backwards with earlier batches, which are first collected in a log of their own,
+//! the prefix.
 //!
-//! Invariant: the log start is lowered last. Recovery deletes the files below it, so a crash leaves
-//! the log with all of the earlier batches or none. An error in the prefix's files fails only the
-//! prefix.
+//! Invariant: the log start is lowered last. Recovery deletes the files below the log start, so a
+//! crash leaves the log with all of the earlier batches or none. An error in the prefix's files
+//! fails only the prefix.
 
 use std::io;
 use std::ops::Range;
@@ -27,7 +28,8 @@ pub struct Prefix<D: Dir> {
 }
 
 impl<D: Dir> Prefix<D> {
-    /// Opens the prefix for `offsets`. It keeps what an earlier attempt left in `dir`, if that fits.
+    /// Opens the prefix for `offsets`. Batches that an earlier attempt left in `dir` are kept if
+    /// they fit that range.
     ///
     /// # Errors
     /// `Storage`.
@@ -61,7 +63,8 @@ impl<D: Dir> Prefix<D> {
     pub fn append(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
         let any_epoch = LeaderEpoch(i32::MAX);
         (self.log).append_archived(records, self.until, any_epoch, now)?;
-        // One large sync at the end would delay those of all other logs on the disk.
+        // Sync after each append, because one large sync at the end would delay the syncs of all
+        // other logs on the disk.
         let synced = self.log.segments.active().log.sync_data();
         synced.map_err(|cause| AppendError::Storage(self.log.fail("flush", cause)))
     }
@@ -112,8 +115,8 @@ impl<D: Dir> Log<D> {
         Ok(fits)
     }
 
-    /// Moves the files of `prefix` into the log's directory, where they count for nothing yet. This
-    /// needs no hard links, which some file systems lack.
+    /// Moves the files of `prefix` into the log's directory, where they are ignored until the log
+    /// start is lowered. This needs no hard links, which some file systems lack.
     fn move_prefix(&self, mut prefix: Self, until: Offset) -> io::Result<Moved<D>> {
         for entry in prefix.dir.list()? {
             if parse_name(&entry.name).is_some_and(|(base, _)| base < until) {

@@ -288,7 +288,8 @@ pub(super) fn keep_snapshot<D: Dir>(
     let from = producers.snapshot_at.unwrap_or(Offset(i64::MIN));
     for segment in below.iter().filter(|segment| segment.next > from) {
         let scan = Scan::new(&*segment.log, 0, segment.size);
-        // A segment whose file is gone is about to be deleted, and must not fail the log.
+        // A segment whose file is gone is about to be deleted, so the missing file must not take
+        // the log offline.
         ignore_missing(apply_batches(scan, from..first, now, &mut producers.states).map(drop))?;
     }
     // The snapshot lists no aborted transaction index files, since all those below `first` are

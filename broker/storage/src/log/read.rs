@@ -157,7 +157,8 @@ impl<D: Dir> Log<D> {
     /// Returns the bytes from the start of a read that `finish_read` has just validated to the log
     /// end. Unlike [`Self::bytes_after`], it does not assume that records are equally large.
     pub fn bytes_from(&self, found: &FoundRecords) -> u64 {
-        // Only the newest batches are read from memory, so little can follow them.
+        // A read without a file position came from memory. Only the newest batches are in memory,
+        // so the size of the read is close to the distance to the log end.
         let Some((base, position)) = found.location else {
             return found.batches.len() as u64;
         };

@@ -3,7 +3,8 @@
 //! [`step`] blocks on the disk and awaits only the other replicas, which reply with [`answer`].
 //!
 //! Invariant: a repair never moves the log's start or end. A range is given up only after every
-//! other replica has answered that it lacks it, and none is still retrying a failed read of it.
+//! other replica has answered that it lacks the range, and no replica is still retrying a failed
+//! read of the range.
 
 mod deletions;
 mod epochs;
@@ -159,7 +160,8 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
         })?;
     }
     for plan in &plans {
-        // The copy would replace the bytes that cannot be read yet.
+        // Do not rewrite a segment whose failed reads are still being retried: the rewrite would
+        // discard bytes that may become readable again.
         if plan.reads != Reads::Retried && plan.has_local_work()? {
             Rewrite::new(replica, plan, plan.source.base)?.install()?;
             return Ok(Repaired::Locally);

@@ -140,8 +140,9 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Durably makes `tail` a segment, and cuts its batches off their old one. Like a truncation, this
-    /// syncs under the lock. Returns `false`, and discards the tail, if the log has changed meanwhile.
+    /// Durably makes `tail` a segment, and cuts its batches off the segment that they were copied
+    /// from. Like a truncation, this syncs under the lock. Returns `false`, and discards the tail,
+    /// if the log has changed meanwhile.
     ///
     /// # Errors
     /// `Storage`.
@@ -165,7 +166,8 @@ impl<D: Dir> Log<D> {
         let head = self.segments.holding_mut(tail.source_base);
         shorten_indexes(head, Boundary::new(start, tail.position))?;
         let segment = swap_files(&self.dir, tail.segment, CLEANED, &[], None)?;
-        // There is no room for the copy that would protect responses in flight.
+        // Truncate in place. A full disk has no room for the copy of the file that normally
+        // protects fetch responses that are still being sent from it.
         head.protected = 0;
         let truncated = head.truncate(&self.dir, start);
         let closed = truncated.and_then(|()| Ok(head.close()?));
@@ -174,7 +176,8 @@ impl<D: Dir> Log<D> {
     }
 }
 
-/// Older releases would take an index entry beyond the next segment's base for damage.
+/// Cuts the segment's indexes at `end`. Older releases would treat an index entry beyond the next
+/// segment's base offset as corruption.
 fn shorten_indexes<D: Dir>(segment: &mut Segment<D>, end: Boundary) -> io::Result<()> {
     segment.offsets.truncate_to_size(end.position)?;
     segment.times.truncate(end.offset)?;

@@ -126,7 +126,7 @@ impl<D: Dir> Log<D> {
     }
 
     /// Like [`Self::salvage`], but copies only the batches in `offsets` that no idempotent producer
-    /// wrote. Returns no outcome if there is none.
+    /// wrote. Returns no outcome if there is no such batch.
     ///
     /// # Errors
     /// `Storage`.
@@ -156,8 +156,8 @@ impl<D: Dir> Log<D> {
         Ok(salvage::salvage(&source, cause, into, bounds))
     }
 
-    /// Returns the base offset of the first batch without a producer id, from the one that contains
-    /// `from` on.
+    /// Returns the base offset of the first batch without a producer id, starting at the batch that
+    /// contains `from`.
     fn first_non_idempotent(&self, from: Offset) -> io::Result<Option<Offset>> {
         for segment in self.segments.from(from) {
             let Some(begin) = salvage::find_batch(segment, from)? else {
@@ -197,7 +197,8 @@ impl<D: Dir> Log<D> {
             let is_in_log = self.start_offset() <= item.first_offset
                 && self.end_offset() >= item.end_offset
                 && epochs.within(item.first_offset, item.end_offset) == item.epochs;
-            // A leader epoch can recur in another history, with other records.
+            // Compare the first batch too. After a restore from disk snapshots, the same leader
+            // epoch can have been used twice, for different records.
             if is_in_log && self.has_first_batch_of(dir, &item)? {
                 salvage::remove(dir, &item.id())?;
                 removed.push(item);

@@ -1,10 +1,12 @@
 //! The batches whose responses a producer may still be waiting for from earlier leaders.
 //!
 //! The Java client limits requests in flight per broker, not per partition. While the old leader's
-//! responses are delayed, it sends any number of batches to the new one, and retries the older
-//! batches only when their requests time out. By then they are not among its last five.
+//! responses are delayed, the client sends any number of batches to the new leader, and retries the
+//! older batches only when their requests time out. By then the older batches are not among the
+//! last five that the log remembers for the producer.
 //!
-//! They are kept only in memory, so a state that is loaded from a snapshot begins without them.
+//! These batches are kept only in memory, so a state that is loaded from a snapshot begins without
+//! them.
 
 use std::collections::VecDeque;
 
@@ -15,13 +17,15 @@ use super::{ProducedBatch, REMEMBERED_BATCHES, is_after};
 
 /// Enough for four changes of leader within one request timeout.
 const MAX_BATCHES: usize = 4 * REMEMBERED_BATCHES;
-/// How long they are kept after the last change. Clients give a batch up after two to five minutes.
+/// How long the inherited batches are kept after the last change of leader. Clients give a batch up
+/// after two to five minutes.
 pub(super) const RETENTION_MS: i64 = 15 * 60 * 1000;
 
 /// One producer's last batches in each recent leader epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InheritedBatches {
-    /// The leader epoch of the producer's last batch, and when its first in that epoch arrived.
+    /// The leader epoch of the producer's last batch, and when the producer's first batch in that
+    /// epoch arrived.
     current: Option<(LeaderEpoch, Timestamp)>,
     batches: Vec<ProducedBatch>,
 }

@@ -182,7 +182,8 @@ fn under_leaders(counts: &[i32], transactional: bool) -> Story {
 
 #[test]
 fn the_last_five_batches_under_each_recent_leader_are_duplicates() {
-    // The batches under each leader, and those that are no longer recognised.
+    // Each case has the number of batches written under each leader, and the sequences whose
+    // retries are no longer recognised as duplicates.
     let cases: [(&[i32], &[i32]); 5] = [
         (&[7], &[0, 1]),
         (&[7, 7], &[0, 1, 7, 8]),

@@ -252,8 +252,9 @@ fn differing(files: &Files, snapshot: &Producers, first: Offset) -> Vec<Offset> 
     listed.filter(differs).map(|(_, base)| *base).collect()
 }
 
-/// Returns the files that the snapshot should list, by their `settled` markers, and does not. They
-/// linger after a copy over an older copy, and name markers that compaction has removed since.
+/// Returns the index files that the snapshot does not list although it covers one of their markers
+/// in the `settled` range. Such files remain when a directory is copied over an older copy of
+/// itself, and they name markers that compaction has removed since.
 fn unlisted(files: &Files, snapshot: &Producers, settled: Range<Offset>) -> Vec<Offset> {
     let is_covered = |entry: &EndedTransaction| {
         settled.contains(&entry.marker) && Some(entry.marker) < snapshot.snapshot_at

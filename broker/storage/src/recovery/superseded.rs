@@ -1,5 +1,5 @@
-//! Sets segment files aside whose offsets an earlier segment holds too. They linger when a directory is
-//! copied over an older copy, in which compaction had not merged them yet.
+//! Sets aside the segment files whose offsets an earlier segment holds too. Such files remain when
+//! a directory is copied over an older copy, in which compaction had not merged them yet.
 //!
 //! Invariant: a file counts as superseded only if valid batches cover it, up to a later segment.
 
@@ -43,7 +43,8 @@ impl<D: Dir> Recoverer<'_, D> {
 
 /// Returns how many of the `later` segments, given by their base offsets, `segment` supersedes.
 fn count<D: Dir>(segment: &Segment<D>, later: &[Offset]) -> io::Result<usize> {
-    // Nearly every segment ends at the next one, which its last few headers show.
+    // Nearly every segment ends where the next segment begins. Reading only the batch headers after
+    // the last index entry is enough to confirm that.
     let indexed = segment.offsets.last().map_or(0, |entry| entry.position);
     let mut scan = Scan::new(&*segment.log, indexed, segment.allocated);
     let mut claimed = segment.base;

@@ -127,7 +127,8 @@ fn values(contents: &Contents<SimDir>, summary: &Summary, from: u64) -> Vec<(u64
     seen
 }
 
-/// Returns a log with one batch of three records for each letter. An idempotent producer wrote `i`.
+/// Returns a log with one batch of three records for each letter. The letter `i` stands for a batch
+/// of an idempotent producer.
 fn mixed(disk: &SimDir, batches: &str) -> Log<SimDir> {
     let (mut log, mut sequence) = (open(disk), 0);
     for letter in batches.chars() {

@@ -1,4 +1,5 @@
-//! What frees a full disk: splitting segments for compaction, and retention in spite of damage.
+//! Tests of the two ways to free a full disk: splitting segments so that compaction has room, and
+//! applying retention to a damaged log.
 
 use super::*;
 use crate::{AnyDir, Space};

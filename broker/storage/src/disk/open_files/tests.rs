@@ -158,7 +158,8 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
     let files: Vec<CachedFile> = (0..5)
         .map(|number| world.create(&number.to_string()))
         .collect();
-    // The first refusal closes the synced files, and the second the one that is written.
+    // The first failure to get a descriptor closes the synced files. The second failure closes the
+    // file that has unsynced writes.
     for file in &files {
         file.sync().unwrap();
     }

@@ -144,7 +144,8 @@ pub(super) struct Rewrite<'a, R: Replica> {
     stale_snapshots: Offset,
     /// Whether the copy ends early. The rest of the last hole then becomes a segment of its own.
     is_full: bool,
-    /// The name of the file that stands for the range that was given up, if one was.
+    /// The name of the file that keeps the bytes of a range that the repair gave up, if there is
+    /// such a range.
     set_aside: Option<String>,
 }
 
@@ -241,8 +242,8 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 0,
             )?;
             plan.dir.sync()?;
-            // Those writes show that the disk works. If it was failing all reads during the survey,
-            // the batches are readable again now.
+            // The writes above show that the disk works now. If the disk was failing all reads
+            // during the survey, the batches may be readable again, so check before giving them up.
             let mut scan = Scan::new(&*plan.source.log, hole.start.position, hole.end.position);
             let readable = visit_valid(&mut scan, hole.offsets(), |_| Ok(ControlFlow::Break(())))?;
             if readable.offset > hole.start.offset {

@@ -1,4 +1,5 @@
-//! Reads again the holes that an I/O error may have caused, because such an error can pass.
+//! Retries reading the holes (damaged ranges of a segment) that an I/O error may have caused,
+//! because such an error can be temporary.
 //!
 //! Invariant: bytes that no other replica has stay in their file for [`RETRY_TIME`]. If they are
 //! given up after that, the file is kept.
@@ -21,7 +22,7 @@ const RETRY_TIME: Duration = Duration::from_secs(10 * 60);
 /// Whether a segment's holes may be readable later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reads {
-    /// No read of its file has failed, or it has no holes.
+    /// No read of the segment's file has failed, or the segment has no holes.
     Succeeded,
     Retried,
     /// The retries have ended.
@@ -35,7 +36,7 @@ pub(in crate::log) struct Retries(BTreeMap<(Offset, Offset), Retry>);
 #[derive(Clone, Copy, Debug)]
 struct Retry {
     since: Monotonic,
-    /// Whether the partition had other replicas at that time.
+    /// Whether the partition had other replicas when the retries began.
     was_replicated: bool,
     has_ended: bool,
 }
@@ -50,7 +51,7 @@ impl Retry {
     }
 
     /// An operator who reassigns the partition to the damaged replica alone asks for the range to
-    /// be given up, so that ends the retries too.
+    /// be given up, so such a reassignment ends the retries too.
     #[cfg_attr(feature = "mutations", without(UnreadableIsGivenUpAtOnce => true))]
     fn ends(self, progress: Progress) -> bool {
         progress.now.since(self.since) >= RETRY_TIME

@@ -1,4 +1,4 @@
-//! An error that passes leaves no damage, whichever disk operation of a log's life it hits.
+//! Tests that a temporary I/O error leaves no damage, whichever of a log's disk operations it hits.
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -148,8 +148,8 @@ impl Broker {
         Ok(log.checkpointed(point)?)
     }
 
-    /// Truncates to a leader that has ten transactions. A cut inside a damaged range drops all of its
-    /// bytes, and the leader supplies those before the cut.
+    /// Truncates to a leader that has ten transactions. A cut inside a damaged range drops all of
+    /// its bytes, and the leader supplies the batches before the cut.
     fn truncate_to_leader(&self) -> Outcome {
         self.log.borrow_mut().truncate_to(Offset(20))?;
         if self.log.borrow().damaged_at().is_some() {
@@ -230,7 +230,7 @@ impl Broker {
     }
 }
 
-/// The life of a log, and what it has promised so far.
+/// One run through a log's operations, and the records that the log has acknowledged so far.
 #[derive(Default)]
 struct Life {
     broker: Option<Broker>,
@@ -362,7 +362,7 @@ fn live_through(error: PassingError, failing: std::ops::Range<u64>) {
         assert!(may_fail, "{row} is not waited out: {failure}");
     }
     disk.clear_faults();
-    // Without a broker, the start or the shutdown has failed, and said so.
+    // If there is no broker, its start or its shutdown has failed and reported the error.
     if (life.broker.as_ref()).is_some_and(|broker| broker.dirs.failed().is_empty()) {
         life.check(&row);
         let written = life.write(20..21);
@@ -410,7 +410,7 @@ fn a_copy_does_not_wait_for_space() {
     let committed = broker.write(0..10).unwrap();
     broker.flush().unwrap();
     let files = broker.log.borrow().dir().list().unwrap();
-    // The copy's files are created, and then it has no space.
+    // Let the cleaner create the files of its copy, then fail the writes for lack of space.
     disk.fail_attempts(PassingError::Space, 3..6);
     broker.compact().unwrap();
     assert_eq!(broker.log.borrow().dir().list().unwrap(), files);
