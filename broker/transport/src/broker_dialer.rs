@@ -1,7 +1,8 @@
 //! Connections from a node to the brokers of its own cluster.
 //!
-//! Invariant: no request is sent before the peer has confirmed that it is the intended broker. A
-//! loopback address, or one that has passed to another machine, would otherwise lead to a wrong one.
+//! Invariant: no request is sent before the peer has confirmed that it is the intended broker.
+//! Otherwise a loopback address, or an address that now belongs to another machine, could lead to
+//! the wrong broker.
 
 use std::io;
 use std::sync::Arc;

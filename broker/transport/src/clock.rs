@@ -93,13 +93,14 @@ impl Clock {
         self.inner.confirmed.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Keeps [`Self::earliest_now`] from getting ahead of `origin`. The caller must keep it current.
+    /// Keeps [`Self::earliest_now`] from getting ahead of `origin`. The caller must call this again
+    /// whenever the limit changes.
     pub fn limit_expiry(&self, origin: WallOrigin) {
         self.inner.expiry_limit.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Like [`Self::now`], for decisions to delete. It does not follow a jump forward until the
-    /// [limit](Self::limit_expiry) does.
+    /// Like [`Self::now`], but for deciding what to delete. If the wall clock jumps forward, the
+    /// returned time follows only once the [limit](Self::limit_expiry) has moved forward too.
     pub fn earliest_now(&self) -> Now {
         let mut now = self.now();
         let limit = WallOrigin(self.inner.expiry_limit.load(Ordering::Relaxed));

@@ -207,7 +207,8 @@ async fn serve_connection<L: Accepting>(
         timer: Box::pin(sleep_until(deadline)),
     };
     let first_byte = match shared.shutdown.run_until_cancelled(stream.read_u8()).await {
-        // No HTTP request begins with a zero, as the size of a Kafka request does.
+        // A first byte of zero means a Kafka client: the size prefix of a Kafka request begins with
+        // a zero byte, and no HTTP request does.
         Some(Ok(0)) => {
             let refusing = timeout_at(deadline, Box::pin(kafka_client::refuse(&mut stream)));
             shared.shutdown.run_until_cancelled(refusing).await;
@@ -318,7 +319,7 @@ fn lock(phase: &Mutex<Phase>) -> MutexGuard<'_, Phase> {
 #[derive(Debug)]
 struct TimedStream<S> {
     stream: S,
-    /// A byte that was read to recognize the protocol, and is returned again.
+    /// The byte that was read to tell HTTP from the Kafka protocol. The next read returns it again.
     first_byte: Option<u8>,
     phase: Arc<Mutex<Phase>>,
     header_timeout: Duration,

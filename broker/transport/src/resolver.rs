@@ -65,7 +65,7 @@ impl Resolver {
         &SYSTEM
     }
 
-    /// Returns a separate resolver, for names whose absence is no problem to report.
+    /// Returns a separate resolver for probes, whose failed lookups are not reported as a problem.
     pub(crate) fn for_probes() -> &'static Self {
         static PROBES: LazyLock<Resolver> = LazyLock::new(Resolver::of_system);
         &PROBES

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::connection::{CallError, Connection};
 use crate::resolver::Resolver;
 
-/// How long [`connect`] lets a lookup run before it uses the last good answer. That address may have
-/// passed to another broker, so a prompt lookup is preferred.
+/// How long [`connect`] lets a lookup run before it uses the last good answer. The old address may
+/// now belong to another broker, so a fresh answer is preferred if it comes quickly.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// After rejecting a client, the server keeps reading and discarding its input for up to this long
@@ -85,7 +85,7 @@ pub trait Dialing: Debug + Send + Sync + 'static {
     ) -> Dialed<'a>;
 
     /// Like [`Self::dial`], for an address that this node does not depend on. A failed lookup is
-    /// not reported as a problem of its name server.
+    /// not reported as a problem of this node's name server.
     fn probe<'a>(&'a self, address: &'a str, deadline: Instant) -> Dialed<'a> {
         self.dial(address, None, deadline)
     }

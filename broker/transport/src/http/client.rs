@@ -35,8 +35,9 @@ use crate::{OwnListener, Resolver, tls};
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The TLS handshake has its own timeout, because a busy peer needs CPU time to complete it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The minimum age of a connection that a 403 response closes. A controller that has lost its
-/// disk refuses dozens of requests a second, and a TLS handshake for each would overload it.
+/// A 403 response closes its connection only if the connection is at least this old. A controller
+/// that has lost its disk refuses dozens of requests a second, and a TLS handshake for each request
+/// would overload that controller.
 const FORBIDDEN_RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle time before the first TCP keepalive probe, and the time between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
@@ -304,8 +305,8 @@ impl Transport for Pool {
         let response = self.0.request(request);
         Box::pin(async move {
             let response = response.await.map_err(classify)?;
-            // A node forbids what is meant for another. The connection may have been opened to an
-            // outdated address, so it is replaced.
+            // A node answers 403 to a request that is meant for another node. The connection may
+            // have been opened to an outdated address, so the connection is replaced.
             if response.status() == StatusCode::FORBIDDEN
                 && let Some(OpenedAt(opened_at)) = response.extensions().get()
                 && opened_at.elapsed() >= FORBIDDEN_RECONNECT_INTERVAL

@@ -1,7 +1,9 @@
-//! Turns away a Kafka client that has connected to an HTTP listener, as `--bootstrap-controller` does.
+//! Turns away a Kafka client that has connected to an HTTP listener, as `--bootstrap-controller`
+//! does.
 //!
-//! It would take the `HTTP` of an error response for a size of 1.2 GB, and run out of memory. Told
-//! that no API is supported, it fails at once with a message that says so.
+//! The client would read the bytes `HTTP` of an error response as a message size of 1.2 GB, and run
+//! out of memory. So the client is told that no API is supported, and fails at once with a message
+//! that says so.
 
 use std::io;
 
@@ -15,7 +17,8 @@ pub(super) async fn refuse(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -
     let (api, version) = (stream.read_i16().await?, stream.read_i16().await?);
     let correlation_id = stream.read_i32().await?;
     if api == API_VERSIONS {
-        // No error and an empty array; from version 1 the throttle time, and from 3 no tagged fields.
+        // The response body: no error and an empty array of APIs. Version 1 adds the throttle time,
+        // and version 3 adds an empty list of tagged fields.
         let body: &[u8] = match version {
             ..=0 => &[0; 6],
             1..=2 => &[0; 10],
@@ -26,7 +29,8 @@ pub(super) async fn refuse(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -
             .write_all(&[&size.to_be_bytes(), &correlation_id.to_be_bytes(), body].concat())
             .await?;
         stream.flush().await?;
-        // The client closes. Closing first could make it lose the response.
+        // Wait for the client to close the connection. If the server closed first, the client could
+        // lose the response.
         copy(stream, &mut sink()).await?;
     }
     Ok(())

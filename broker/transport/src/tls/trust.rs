@@ -217,7 +217,8 @@ impl Trust {
                 Ok(path) => return Ok(path),
                 // The error of an unrelated certificate with the issuer's name would mislead.
                 Err(error) if children.any(|child| child.is_issued_by(trusted)) => {
-                    // An entry that logs in itself is a peer's certificate, and not meant to issue.
+                    // A trusted certificate that a peer has itself logged in with is not meant to
+                    // issue certificates, so it is not reported as an unusable issuer.
                     if entry.anchor().is_none() && !self.accepted().contains_key(&*entry.der) {
                         self.unusable_issuer.get_or_init(|| trusted.subject());
                     }
