@@ -1,4 +1,5 @@
-//! Runs cells of `peer/comparison.py`, which measures all throughput, TLS and transaction rates.
+//! Runs cells (single benchmark configurations) of `peer/comparison.py`, which measures all
+//! throughput, TLS and transaction rates.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::cluster::LocalCluster;
 
-/// The command for `cells`, on Kuorum alone unless a later argument says otherwise. Its clusters
-/// are kept in the directory of the file `results`.
+/// Returns the command that runs `cells`, on Kuorum alone unless a later argument says otherwise.
+/// The command's clusters are kept in the directory of the file `results`.
 pub fn command(cells: &str, results: &Path, port_base: u16) -> Result<Command> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peer/comparison.py");
     let mut command = Command::new(script);

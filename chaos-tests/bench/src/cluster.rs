@@ -1,5 +1,6 @@
-//! Three nodes end to end: starting, creating topics, restarting and failing over. Then the cells
-//! for throughput and latency, each beside this machine's limit from the same run.
+//! Measures three nodes end to end: starting, creating topics, restarting and failing over. Then
+//! measures throughput and latency, and shows each result beside this machine's limit, measured in
+//! the same run.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -133,7 +133,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         &format!("at most twice {quiet_p50:.1} ms, without compaction"),
         busy_p50 <= 2.0 * quiet_p50,
     );
-    // The cleaner runs for at least 40 % of each second, so pacing cannot protect the slowest writes.
+    // The cleaner runs for at least 40 % of each second, so throttling the cleaner cannot protect
+    // the slowest writes.
     let [quiet_p99, busy_p99] = millis(99);
     table.row(
         "… 99 %",

@@ -44,7 +44,7 @@ struct Figures {
     idle: Idle,
 }
 
-/// What an idle node takes.
+/// The resources that an idle node uses.
 #[derive(Debug, Default)]
 struct Idle {
     resident_megabytes: f64,
@@ -91,7 +91,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         Some(1.5),
         |node| node.transaction_seconds,
     );
-    // Most of it is the program's file, of which each kernel maps a different share.
+    // Resident memory has no limit here, because most of it is the program's file, of which each
+    // kernel maps a different share.
     row("resident memory when idle", "MB", None, |node| {
         node.idle.resident_megabytes
     });

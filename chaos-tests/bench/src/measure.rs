@@ -37,7 +37,7 @@ impl Table {
         self.row(what, &found, &wanted, value <= limit);
     }
 
-    /// Fails the table because of something that has no row.
+    /// Marks the table as failed, for a reason that has no row of its own.
     pub fn miss(&mut self, what: &str) {
         self.missed.push(what.to_owned());
     }

@@ -50,7 +50,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
 fn new_cluster(place: &ClusterOptions) -> Result<LocalCluster> {
     let cluster = place.cluster(".cluster-partitions", 30_092)?.for_test();
     cluster.clean()?;
-    // The first scrub would begin while the idle partitions are measured.
+    // Turn off log scrubbing, because the first scrub would begin while the idle partitions are
+    // measured.
     let set = format!("log.scrub.io.max.bytes.per.second=0 {}", place.set);
     cluster.up(set.trim())?;
     Ok(cluster)

@@ -1,5 +1,6 @@
-//! One load on our client, in a process of its own so that CPU time and memory are the client's.
-//! `peer/load.c` has the same loads. Both print seconds, CPU seconds and peak KiB.
+//! Runs one workload on our client, in a process of its own so that CPU time and memory are the
+//! client's. `peer/load.c` has the same workloads. Both programs print seconds, CPU seconds and
+//! peak KiB.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -371,7 +371,8 @@ fn moments(lab: &Lab, leader: i32, wall: f64) -> Result<[f64; 3]> {
     let fenced = said(lab, Process::Controller, wall, "broker fenced", |line| {
         line.number("broker") == Some(leader)
     })?;
-    // The log omits a warning that repeats an earlier one, as when a broker is frozen twice.
+    // The controller's log omits a warning that repeats an earlier warning, as when a broker is
+    // frozen twice. So fall back to the line that records the fencing.
     let committed = said(lab, Process::Controller, wall, "broker changed", |line| {
         line.number("broker") == Some(leader) && line.text("fenced") == Some("Some(true)")
     })?;

@@ -328,7 +328,8 @@ impl Bench {
             is_held,
         );
         crowd.leave().await?;
-        // Otherwise coordinators would move back during the next measurement.
+        // Wait for the cluster to recover, or coordinators would move back during the next
+        // measurement.
         self.whole().await
     }
 

@@ -222,7 +222,7 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
 }
 
 /// Both disk and memory rise and fall with snapshots, so this compares the third and the last
-/// quarter of the run. Memory goes by its median, because its brief peaks vary by a fifth.
+/// quarter of the run. Memory is compared by its median, because its brief peaks vary by a fifth.
 async fn many_cycles(setup: &Setup, cycles: usize, table: &mut Table) -> Result<()> {
     let mut disk = [0.0_f64; 4];
     let mut memory: [Vec<f64>; 4] = Default::default();

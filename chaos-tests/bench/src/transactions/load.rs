@@ -1,4 +1,5 @@
-//! How soon commits are read, and how a coordinator fails over, on Kuorum and Kafka alike.
+//! Measures how soon committed records are read, and how a transaction coordinator fails over, on
+//! Kuorum and Kafka alike.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -41,7 +41,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut table = Table::default();
     let results = cluster.directory().with_extension("jsonl");
     let mut rates = cells::command(CELLS, &results, port)?;
-    // The cells give their topics a durability, which would override the cluster's.
+    // The benchmark cells set `acks.durability` on their topics, which would override the cluster's
+    // value, so pass the cluster's value on.
     let durability = match arguments.place.set.contains("acks.durability=page.cache") {
         true => "page.cache",
         false => "flushed",
@@ -50,7 +51,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     rates.arg(format!("--seconds={}", arguments.seconds));
     rates.arg(format!("--set={}", arguments.place.set));
     if let Some(program) = &arguments.peer {
-        // `make bench-peer` takes the time to warm it fully.
+        // Kafka gets only a short warm-up here. `make bench-peer` takes the time to warm Kafka
+        // fully.
         rates.args(["--clusters=kuorum,kafka", "--warm=60"]);
         rates.arg("--peer").arg(program);
     }
