@@ -34,7 +34,7 @@ pub enum Damage {
     Cut,
     Deleted,
     Older,
-    /// Its first block gives `EIO`.
+    /// Reading the file's first block fails with `EIO`.
     Unreadable,
 }
 

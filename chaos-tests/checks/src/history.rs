@@ -179,7 +179,7 @@ pub enum Event {
 pub enum Ownership {
     Assigned,
     Revoked,
-    /// The member has lost its session, so others may already own them.
+    /// The member has lost its session, so other members may already own the partitions.
     Lost,
 }
 
@@ -192,8 +192,8 @@ pub enum ShareStep {
         worker: Arc<str>,
         key: String,
         offset: i64,
-        /// The previous poll returned this record too, and the client may have fetched both
-        /// copies before it acknowledged the first.
+        /// The previous poll returned this record too, and the client may have fetched both copies
+        /// before it acknowledged the first copy.
         #[serde(default)]
         prefetched: bool,
     },
@@ -209,11 +209,12 @@ pub enum ShareStep {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Booking {
-    /// A producer began the transfer `id`, which is `Booked` only by the final read.
+    /// A producer began the transfer `id`. The matching `Booked` event is recorded only by the
+    /// final read.
     Began { producer: Arc<str>, id: u64 },
     /// An error made a producer give up its transaction.
     ForcedAbort { producer: Arc<str>, error: String },
-    /// A further `read_committed` consumer received one side of a transfer.
+    /// An additional `read_committed` consumer received one side of a transfer.
     Audited {
         reader: Arc<str>,
         partition: i32,

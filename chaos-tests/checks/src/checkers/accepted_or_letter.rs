@@ -1,4 +1,5 @@
-//! A share group drops no record. Its topics are those of which it has delivered any.
+//! A share group drops no record. The check covers every topic from which the group has delivered a
+//! record.
 
 use std::collections::HashSet;
 

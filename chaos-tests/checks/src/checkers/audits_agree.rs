@@ -1,5 +1,5 @@
-//! A `read_committed` consumer that follows a topic through faults receives exactly what the final
-//! read does, as far as it gets.
+//! A `read_committed` consumer that follows a topic through faults receives exactly the records of
+//! the final read, up to the point that the consumer reaches.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,5 +1,6 @@
-//! Within a partition, transactions keep the order of their source: a producer's transfers that of
-//! their ids, and a read-process-write loop's output that of its input partition.
+//! Within a partition, transactions keep the order of their source. A producer's transfers are in
+//! the order of their ids, and a read-process-write loop's output is in the order of its input
+//! partition.
 
 use std::collections::HashMap;
 
@@ -12,7 +13,7 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    // Each id's source, and its place there.
+    // For each id, the source that it came from and its position in that source.
     let mut sources = HashMap::new();
     for poll in run.polls().filter(|poll| poll.reader == FINAL) {
         sources.insert(poll.id, ((poll.topic, Some(poll.partition)), poll.offset));

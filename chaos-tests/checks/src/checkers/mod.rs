@@ -110,7 +110,7 @@ impl Run<'_> {
         })
     }
 
-    /// The topics that have had their final read. A run that ended early has none.
+    /// The topics that have had their final read. The set is empty if the run ended early.
     pub(crate) fn finally_read(&self) -> HashSet<&str> {
         let topics = self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Assigned { reader, topic } if &**reader == FINAL => Some(&**topic),
@@ -235,8 +235,9 @@ pub(crate) struct Wrote<'a> {
     pub partition: i32,
     pub id: u64,
     pub outcome: Outcome,
-    /// −1 if it was not acknowledged, or without an offset: librdkafka takes the success of a later
-    /// batch as the acknowledgement of an earlier one.
+    /// −1 if the record was not acknowledged, or was acknowledged without an offset. The latter
+    /// happens because librdkafka takes the success of a later batch as the acknowledgement of an
+    /// earlier batch.
     pub offset: i64,
     pub error: Option<&'a str>,
 }

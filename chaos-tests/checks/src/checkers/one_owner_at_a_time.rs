@@ -1,5 +1,6 @@
 //! A member is assigned a partition only after its previous owner has given it up. An owner that
-//! has lost its session cannot know in time, so it is excused if its client reports the loss.
+//! has lost its session cannot know in time, so an overlap is allowed if that owner's client
+//! reports the partition as lost.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    // Each partition's owners, each with the overlaps that only its lost session would excuse.
+    // The owners of each partition. Each owner has a list of its overlaps with later owners, which
+    // are allowed only if that owner turns out to have lost its session.
     let mut held = BTreeMap::<_, BTreeMap<&str, Vec<String>>>::new();
     let mut wrong = Vec::new();
     for entry in run.entries {

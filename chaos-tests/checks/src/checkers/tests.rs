@@ -51,8 +51,8 @@ fn polled(reader: &str, offset: i64, leader_epoch: i32, id: u64) -> Entry {
     })
 }
 
-/// Steps of records with one key: `d1` delivers record 1, `a1` accepts it, `c1` confirms that, and
-/// `l1` is its letter. `p1` delivers a copy that was prefetched.
+/// Builds a history of records with one key: `d1` delivers record 1, `a1` accepts it, `c1` confirms
+/// the acceptance, and `l1` writes its dead letter. `p1` delivers a copy that was prefetched.
 fn shared(steps: &str) -> Vec<Entry> {
     let parse = |word: &str| {
         let (kind, id) = word.split_at(1);
@@ -241,7 +241,8 @@ fn accounts_are_read() -> Entry {
     })
 }
 
-/// Changes of one partition's owners: `+a` assigns it to a, `-a` revokes it, and with `!a` it is lost.
+/// Builds a history of one partition's owners: `+a` assigns the partition to member a, `-a` revokes
+/// it, and `!a` reports it as lost.
 fn rebalanced(changes: &str) -> Vec<Entry> {
     let parse = |word: &str| {
         let (change, member) = word.split_at(1);
@@ -260,7 +261,8 @@ fn rebalanced(changes: &str) -> Vec<Entry> {
     changes.split(' ').map(parse).collect()
 }
 
-/// Writes of one key with ids from 1, and the ids that are then read. `?` marks an unknown outcome.
+/// Builds a history from the writes of one key, whose ids count from 1, and the ids that are then
+/// read. `?` marks an unknown outcome.
 fn table(writes: &str, read: &[u64]) -> Vec<Entry> {
     let updates = (1..)
         .zip(writes.split(' '))
