@@ -22,13 +22,17 @@ pub enum Mutation {
     AckOutlivesEpoch,
     /// Who believes that it leads says at once that a sequence does not fit.
     GapsUnconfirmed,
-    /// The batches behind one that got a retriable error reach the log before its retry.
+    /// The batches that follow a batch with a retriable error reach the log before that batch's
+    /// retry.
     RefusedBatchesAreOvertaken,
-    /// A new leader reports a gap before the producer has retried what the old one dropped.
+    /// A new leader reports a sequence gap before the producer has retried the batches that the old
+    /// leader dropped.
     NewLeaderReportsGaps,
-    /// Only a producer's last five batches are duplicates, although an earlier leader had others.
+    /// Only a producer's last five batches are recognized as duplicates, although the producer may
+    /// retry other batches that an earlier leader had.
     EarlierLeadersBatchesForgotten,
-    /// A write whose verification a marker or an election interrupted aborts its transaction.
+    /// A write aborts its transaction if a transaction marker or an election interrupted the
+    /// write's verification.
     InterruptedVerificationAborts,
     /// A partition that the coordinator does not know yet aborts the transaction that adds it.
     UnknownPartitionAborts,
@@ -88,7 +92,8 @@ pub enum Mutation {
     LapsedSessionAcknowledges,
     /// A planned change elects a successor that lacks records that were acknowledged with `acks=1`.
     HandoverIgnoresBacklog,
-    /// A planned change waits only for what the present leader acknowledged, not an earlier one.
+    /// A planned change of leader waits only for the records that the current leader acknowledged,
+    /// not for the records that an earlier leader acknowledged.
     HandoverIgnoresEarlierLeaders,
     /// A leader stops holding `acks=1` writes before it has applied the election.
     HoldEndsBeforeMetadata,
@@ -96,33 +101,37 @@ pub enum Mutation {
     ImpairedKeepsLeading,
     /// A leader that no follower keeps up with shrinks the ISR to itself.
     StalledLeaderShrinks,
-    /// A follower joins at a high watermark that stands still, although it receives nothing.
+    /// A follower joins the ISR because the high watermark stands still, although the follower
+    /// receives no records.
     StuckFollowerJoins,
-    /// A leader hands over although its lagging followers advance.
+    /// A leader gives up leadership although its lagging followers are making progress.
     SlowFollowersDepose,
-    /// A leader hands over although its followers receive as much from it as their links carry.
+    /// A leader gives up leadership although its followers receive as much from it as their links
+    /// carry.
     SaturationDeposes,
     /// A hung disk goes offline although no other replica syncs in time.
     HungDiskAlwaysYields,
     /// A follower on a hung disk that stays online keeps its place in the ISR.
     HungFollowerStays,
-    /// The quorum's leader loses its lease for slow syncs although the other voters' are slow too.
+    /// The quorum's leader loses its lease for slow syncs although the other voters' syncs are slow
+    /// too.
     SlowQuorumDeposes,
     /// An unreadable block takes its log directory offline.
     BadBlockFailsDirectory,
     /// A disk operation that lacks descriptors, memory or space is not repeated.
     ShortageFailsDirectory,
-    /// A copy that could be abandoned waits on a full disk, and keeps the space that it has taken.
+    /// A replica copy that could be abandoned waits on a full disk instead, and keeps the space
+    /// that it has taken.
     CopiesWaitForSpace,
     /// The only copy of a range is given up after its first failed read.
     UnreadableIsGivenUpAtOnce,
     /// A segment whose unreadable range is given up loses its old file.
     UnreadableFileIsDropped,
-    /// Filler for an unreadable block is written over that block.
+    /// The filler that stands in for an unreadable block's data is written over that block.
     FailedReadsAreWrittenBack,
     /// A download that cannot be moved into its log takes the log directory offline.
     RefillFailsLog,
-    /// Each refill starts as if the others needed no space.
+    /// Each refill (a download of restored records) starts as if the other refills needed no space.
     RefillsFillDisk,
     /// A follower fetches across tombstones and markers that its leader has removed.
     FollowerSkipsPurges,
@@ -132,11 +141,11 @@ pub enum Mutation {
     TermsProveHistory,
     /// A broker deletes and compacts without confirming that its metadata is current.
     MetadataUnconfirmed,
-    /// Data expires by a confirmed time at once, however far that has jumped.
+    /// A broker expires data by a confirmed time at once, however far that time has jumped ahead.
     ClockJumpExpiresAtOnce,
     /// A starting broker ignores the earlier clocks of controllers and other brokers.
     RestartTrustsOwnClock,
-    /// A reassignment leaves one replica without reading it first.
+    /// A reassignment leaves one replica without first checking that replica for damage.
     LastReplicaUnchecked,
     /// Brokers keep no reserve on their disks, and write until a write fails.
     DisksFillUp,
@@ -171,7 +180,8 @@ pub enum Mutation {
     MetadataHidesLostLeader,
     /// A producer that waits for a group coordinator is not disconnected again after it reconnects.
     OffsetSendersAreWokenOnce,
-    /// A KIP-848 member's report revokes partitions that it omits, even if it is about to take them.
+    /// A KIP-848 member's report revokes partitions that it omits, even if the member is about to
+    /// take them.
     StaleReportsRevoke,
     /// Votes and appends time out before a slow disk can complete them.
     RaftRequestsTimeOutEarly,
@@ -196,7 +206,8 @@ pub enum Mutation {
     BalancerMovesLeaderless,
     /// What an unclean election makes a replica cut off is gone.
     CutWithoutSalvage,
-    /// A deposed leader truncates the records that it acknowledged alone without salvaging them.
+    /// A deposed leader truncates the records that it acknowledged with `acks=1`, and does not
+    /// salvage them.
     AcknowledgedAloneNotSalvaged,
     /// A replica that leaves with a move is deleted, whatever it alone may have.
     DeletedWithoutSalvage,
@@ -319,7 +330,7 @@ pub enum Mutation {
     LateProducersGoOn,
     /// An end that comes late ends the next transaction (KAFKA-17754).
     LateEndsCount,
-    /// A batch is acknowledged as a duplicate of one whose transaction has ended.
+    /// A batch is acknowledged as a duplicate of an earlier batch whose transaction has ended.
     DuplicatesOutliveTransaction,
     /// What a transaction commits for a group counts at once, whatever becomes of the transaction.
     StagedOffsetsCount,
