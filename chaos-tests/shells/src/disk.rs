@@ -26,7 +26,8 @@ pub enum Lie {
 pub(crate) struct Disk {
     inner: SimDir,
     pub(crate) lie: Option<Lie>,
-    /// Whether its file system has hard links, from the node's next start.
+    /// Whether the disk's file system supports hard links. A change takes effect at the node's next
+    /// start.
     pub(crate) has_links: bool,
 }
 

@@ -16,9 +16,9 @@ use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 use turmoil::net::TcpStream;
 
-/// The most that passes [`Firewall::limit_responses`] at once.
+/// The largest response, in bytes, that passes [`Firewall::limit_responses`] at once.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 1_400;
-/// The connections of a limited link take turns, each with at most this much.
+/// The connections of a limited link take turns, each with at most this many bytes per turn.
 const BYTES_PER_TURN: usize = 4_096;
 
 /// Matches the connections that `from` opens to `to`. `None` matches every port.
@@ -46,12 +46,13 @@ struct State {
 #[derive(Debug)]
 struct LimitedLink {
     bytes_per_second: u64,
-    /// The simulated time at which the bytes so far have passed.
+    /// The simulated time at which all bytes queued so far will have crossed the link.
     busy_until: Duration,
 }
 
 impl LimitedLink {
-    /// Queues `bytes` behind the earlier ones, and returns how long it takes until they have passed.
+    /// Queues `bytes` behind the bytes already queued, and returns how long the new bytes take to
+    /// cross the link.
     fn transmit(&mut self, bytes: usize, now: Duration) -> Duration {
         let time = Duration::from_micros(bytes as u64 * 1_000_000 / self.bytes_per_second);
         self.busy_until = self.busy_until.max(now) + time;
@@ -73,8 +74,8 @@ impl Firewall {
         self.0.lock().limited = server;
     }
 
-    /// Limits the responses on each link from a sender to a receiver. Its connections share the
-    /// bandwidth equally. Replaces all earlier limits.
+    /// Limits the responses on each link from a sender to a receiver. A link's connections share
+    /// its bandwidth equally. Replaces all earlier limits.
     pub(crate) fn limit_bandwidth(&self, links: Vec<(String, String)>, bytes_per_second: u64) {
         let idle = || LimitedLink {
             bytes_per_second,

@@ -41,7 +41,8 @@ pub(crate) struct SimNetwork {
     host: String,
     resolver: Resolver,
     connect_timeout: Duration,
-    /// Whether turmoil's partitions cut links, so that a refusal does not show that a process is gone.
+    /// Whether turmoil's partitions cut links, in which case a refused connection does not show
+    /// that a process is gone.
     has_partitions: bool,
 }
 
@@ -105,7 +106,8 @@ impl SimNetwork {
         let connected = self.resolver.connect(address, TcpStream::connect).await;
         if connected.is_err() && self.has_partitions {
             sleep(REFUSAL_DELAY).await;
-            // A controller would take a refusal as proof that the broker is dead.
+            // Report a timeout, because a controller would take a refused connection as proof that
+            // the broker is dead.
             return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(route.filter(connected?))

@@ -223,7 +223,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Restarts a process that has exited by itself, if an injected fault explains that.
+    /// Restarts a process that has exited by itself, if an injected fault explains the exit.
     fn handle_failure(&mut self, machine: Machine, failure: &Ended) -> Result<(), String> {
         let (host, why) = (machine.host(), &failure.what);
         match self.fuses.get(&machine) {
@@ -252,7 +252,8 @@ impl<'a> World<'a> {
         !self.starts.contains_key(&machine)
     }
 
-    /// Halts a machine for `down`. It returns with a working disk and a correct clock.
+    /// Halts a machine for the duration `down`. The machine restarts with a working disk and a
+    /// correct clock.
     fn crash(&mut self, machine: Machine, exit: Exit, down: Duration) {
         if !self.is_up(machine) {
             return;

@@ -1,7 +1,8 @@
 //! The simulated cluster of the seeded runs and of the fault cases: whole controllers and brokers,
 //! each on a machine with a service manager.
 //!
-//! Code on any host can use the [`Cluster`]. The [`Simulation`] is outside the hosts, and steps them.
+//! Code on any host can use the [`Cluster`]. The [`Simulation`] is outside the hosts, and advances
+//! the hosts step by step.
 
 mod machine;
 mod node;
@@ -34,7 +35,8 @@ use crate::firewall::Firewall;
 use crate::network::SimNetwork;
 use crate::replicas::Brokers;
 
-/// The host on which [`Simulation::run`] runs a story, with its applications and its operator.
+/// The host on which [`Simulation::run`] runs a story (a test's script), with the story's
+/// applications and operator.
 pub(crate) const CLIENT_HOST: &str = "client";
 /// How long a graceful shutdown may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -65,7 +67,7 @@ pub(crate) struct Cluster {
     pub(crate) firewall: Firewall,
     /// Asks the simulation to change the one-way latency between all nodes.
     pub(crate) new_latency: Cell<Option<Duration>>,
-    /// The source of the seeds of disks and clocks, and of a story's choices.
+    /// The random source for the seeds of disks and clocks, and for a story's choices.
     pub(crate) random: Clock,
     setup: Setup,
     nodes: BTreeMap<Machine, RefCell<Node>>,

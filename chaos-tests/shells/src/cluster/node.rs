@@ -37,7 +37,7 @@ pub(crate) struct Node {
     /// The ids that the latest formatting gave to the directories.
     pub(crate) directory_ids: Vec<DirectoryId>,
     pub(crate) properties: Properties,
-    /// A controller reads this only when it starts.
+    /// A controller reads the sync time only when it starts.
     pub(crate) sync_time: SyncTime,
     /// How long a name lookup takes, from the next start.
     pub(crate) lookup_time: Duration,
@@ -86,7 +86,8 @@ pub(crate) enum Exit {
 /// How long a sync takes.
 #[derive(Clone, Copy)]
 pub(crate) enum SyncTime {
-    /// On a controller, this applies from [`CONTROLLER_SLOW_AFTER`](super::CONTROLLER_SLOW_AFTER).
+    /// Every sync takes this long. On a controller, the delay applies only after
+    /// [`CONTROLLER_SLOW_AFTER`](super::CONTROLLER_SLOW_AFTER).
     Exactly(Duration),
     /// A random time for each sync.
     UpTo(Duration),
@@ -119,7 +120,7 @@ impl Node {
         }
     }
 
-    /// How far the wall clock has been set ahead. It stays so across restarts.
+    /// How far the wall clock has been set ahead. The skew persists across restarts.
     pub(crate) fn clock_skew_ms(&self) -> i64 {
         self.clock_skew_ms
     }
@@ -143,7 +144,7 @@ impl Node {
             .collect()
     }
 
-    /// Gives the node an empty disk. A running process keeps the old one.
+    /// Gives the node an empty disk. A running process keeps the old disk.
     pub(crate) fn replace_disk(&mut self, seed: u64) {
         self.disk = Disk::new(seed, self.disk.lie);
     }

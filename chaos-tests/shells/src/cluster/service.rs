@@ -30,7 +30,8 @@ use crate::network::SimNetwork;
 
 /// How long the service manager waits before it restarts a process that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// How soon a broker's fast disk appears slow after a story has changed its sync time.
+/// How often a broker's sync time is checked, and so how soon a fast disk appears slow after a
+/// story has changed the sync time.
 const SYNC_TIME_CHECK: Duration = Duration::from_millis(250);
 /// A controller's disk is fast for this long after its start, so that it can become active first.
 pub(crate) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);
@@ -116,8 +117,8 @@ impl Service<'_> {
         }
     }
 
-    /// Keeps a sync in flight while the disk is slow, for the broker's detection of hung disks.
-    /// Never returns.
+    /// Keeps a sync in flight while the disk is slow, so that the broker can detect the disk as
+    /// hung. Never returns.
     async fn show_slow_syncs<T>(&self, disks: &[AnyDir]) -> T {
         loop {
             let sync_time = self.node.borrow().sync_time;

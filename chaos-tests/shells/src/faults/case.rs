@@ -38,7 +38,7 @@ pub(super) enum Fault {
     File(FileFault),
     /// All nodes lose power, and this one starts first, with its journal's newest frames damaged.
     Journal(Damage),
-    /// All nodes lose power and every unsynced write, and this one starts first.
+    /// All nodes lose power and every unsynced write, and the faulty node starts first.
     UnsyncedLost,
     /// The whole directory is empty, or an older copy. After a power cut, the node starts first.
     Directory {
@@ -58,19 +58,21 @@ pub(super) enum Fault {
     Link(Link),
     /// Connections to the broker's internal port stall at its first large response.
     LargePacketsDropped,
-    /// The broker is cut off while a topic's retention is lifted and another's compaction ends.
+    /// The broker is cut off while a topic's retention is lifted and another topic's compaction is
+    /// turned off.
     StaleSettings,
     /// The broker starts on a snapshot that is older than the tombstones of the other replicas.
     OlderThanPurge,
-    /// All machines start on snapshots. This broker's and a controller's are newer, and start last.
+    /// All machines start on disk snapshots. The snapshots of this broker and of one controller are
+    /// newer than the rest, and those two nodes start last.
     Snapshots,
     /// The directories of two partitions are removed.
     PartitionsDeleted {
         while_running: bool,
     },
-    /// The directory also has the files of an older copy that were deleted since.
+    /// The directory also contains files from an older copy, which the broker had since deleted.
     LingeringFiles,
-    /// A bit flips in a replica, and a reassignment drops the two others.
+    /// A bit flips in a replica, and a reassignment drops the two other replicas.
     LastReplicaDamaged,
     Setting {
         setting: Setting,
@@ -94,13 +96,15 @@ pub(super) enum Variant {
     Plain,
     /// The operator goes on working during the fault.
     Busy,
-    /// Like `Busy`, and the active controller shares the broker's machine and so its fault.
+    /// Like `Busy`, and the active controller shares the broker's machine and so suffers the same
+    /// fault.
     Combined,
     /// Like `Busy`, and the brokers have a second log directory.
     TwoDirectories,
 }
 
-/// The variants other than `Plain`, each with its prefix and one case of each kind of fault and role.
+/// The variants other than `Plain`, each with its name prefix and the cases that it runs: one for
+/// each kind of fault and role.
 const VARIANTS: [(Variant, &str, &[&str]); 3] = [
     (
         Variant::Busy,
@@ -151,7 +155,7 @@ const VARIANTS: [(Variant, &str, &[&str]); 3] = [
 ];
 
 impl Case {
-    /// Whether the name, without the prefix of its variant, matches `pattern`.
+    /// Whether the case's name, without the prefix of its variant, matches `pattern`.
     pub(super) fn is_kind(&self, pattern: &str) -> bool {
         let variant = VARIANTS.iter().find(|it| it.0 == self.variant);
         let prefix = variant.map_or(0, |(_, prefix, _)| prefix.len() + 1);
@@ -245,7 +249,7 @@ fn journal() -> Vec<(String, Fault)> {
     faults
 }
 
-/// The faults of a broker's partitions as a whole.
+/// The faults that affect a broker's partitions as a whole, rather than single files.
 fn partitions() -> Vec<(String, Fault)> {
     let deleted = |while_running| Fault::PartitionsDeleted { while_running };
     let faults = [

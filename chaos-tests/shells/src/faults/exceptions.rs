@@ -1,4 +1,4 @@
-//! The cases in which a part of the promise does not apply. The reasons are in
+//! The cases in which a part of the promise in docs/faults.md does not apply. The reasons are in
 //! docs/internals/faults.md.
 //!
 //! Invariant: no exception covers a lost, changed or hidden record, or writes that stop.
@@ -46,7 +46,8 @@ const NOT_REPAIRED: &[&str] = &[
 /// The fault has no effect on the cluster, so it need not be named.
 const HARMLESS: &[&str] = &["link/to-leader/standby*", "link/to-follower*/standby*"];
 
-/// Health names the node only until the active controller changes, as in the roll of a `busy` case.
+/// The cases in which the health report forgets the faulty node. The report names the node only
+/// until the active controller changes, which happens in the rolling restart of a `busy` case.
 const FORGOTTEN: &[&str] = &["busy/link/large-packets/*"];
 
 /// What the operator does for a node that does not recover by itself.

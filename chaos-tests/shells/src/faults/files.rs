@@ -10,7 +10,7 @@ use kuorum_protocol::record::BatchView;
 use kuorum_storage::{Dir, DirFile, SimDir};
 use kuorum_transport::Clock;
 
-/// What a copy has in place of a file that cannot be read.
+/// The content that a copy of the files has in place of a file that cannot be read.
 const UNREADABLE: &[u8] = b"unreadable";
 const BLOCK_BYTES: u64 = 4096;
 

@@ -168,8 +168,9 @@ impl Lab {
                 }
                 let files = self.files(machine)?;
                 for (kind, paths) in files.kinds() {
-                    // A deleted segment never changes. An earlier file of its name is another
-                    // segment, which a case cannot count on meeting again.
+                    // A deleted segment never changes, so it has no older version. An earlier file
+                    // with the same name belongs to another segment, which a case cannot count on
+                    // finding again.
                     let earlier = match kind.ends_with(".deleted") {
                         true => &[][..],
                         false => &earlier,

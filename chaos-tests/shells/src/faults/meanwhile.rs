@@ -1,6 +1,6 @@
 //! What the operator does during the fault of a `busy` case.
 //!
-//! The workload's transactions go on, and it aborts every third.
+//! The workload's transactions go on, and the workload aborts every third transaction.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ impl Meanwhile {
         Ok(Self { topics })
     }
 
-    /// Changes settings, deletes a topic and a key, moves a partition, drains a broker, restarts the
-    /// nodes that may stop, and lets the old settings become due.
+    /// Changes settings, deletes a topic and a key, moves a partition, drains a broker, restarts
+    /// the nodes that may stop, and waits until the old settings would have removed records.
     pub(super) async fn work(&self, lab: &Lab, victims: &[Machine]) -> Result<()> {
         let operator = &lab.operator;
         self.topics.save(lab).await?;

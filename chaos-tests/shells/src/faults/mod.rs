@@ -1,5 +1,5 @@
 //! `make faults`: gives one node of a simulated cluster one fault at a time, and checks the promise
-//! of docs/faults.md. Further cases show the sign of a fault for an innocent cause.
+//! of docs/faults.md. Further cases produce the symptom of a fault from a harmless cause.
 
 mod archive;
 mod case;

@@ -145,7 +145,8 @@ impl Operator {
         .await
     }
 
-    /// Returns the codes of the findings that name one of `machines`. Fails unless the first does.
+    /// Returns the codes of the findings that name one of `machines`. Fails unless the report's
+    /// first finding names one of them.
     pub(super) async fn findings_about(&self, machines: &[Machine]) -> Result<Vec<String>> {
         let health = self.health().await?;
         let reasons = health.reasons.into_iter().map(|it| (it.code, it.sample));
@@ -156,7 +157,7 @@ impl Operator {
             .collect();
         tracing::info!("health: {findings:?}");
         let names = |item: &String| {
-            // CLOCK_SKEW also lists the clocks that agree.
+            // CLOCK_SKEW also lists the clocks that agree, so skip those items.
             !item.ends_with("(+0 s)")
                 && machines
                     .iter()

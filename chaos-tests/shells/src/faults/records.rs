@@ -43,7 +43,7 @@ pub(super) struct Records {
     pub(super) repeating: Vec<Arc<str>>,
 }
 
-/// The value of the write with this id. Spaces may follow it.
+/// The value of the write with this id. A record may pad the value with spaces.
 pub(super) fn value(id: usize) -> String {
     format!("{id} amount=1000 reference={id:040}")
 }

@@ -1,4 +1,5 @@
-//! The settings of the cases, and those that a case changes in one node's file.
+//! The settings that all cases use, and the settings that a case changes in one node's properties
+//! file.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,7 @@ const WORDS: &[&str] = &[
 /// As milliseconds or bytes, this keeps everything that the workload writes.
 const LARGE: &str = "2000000000";
 
-/// Returns the lines that the cases add to every file.
+/// Returns the lines that the cases add to every node's properties file.
 pub(super) fn common() -> impl Iterator<Item = (&'static str, String)> {
     COMMON
         .iter()
@@ -108,7 +109,7 @@ impl Setting {
             choices.find(|it| (key.default == KeyDefault::Is(it)) == is_default)
         };
         let common = COMMON.iter().find(|it| it.0 == key.name).map(|it| it.1);
-        // A floor must admit the workload's topics.
+        // A `topic.floor.*` setting needs a value that still allows the workload's topics.
         let floor = choices.last().copied().unwrap_or("2");
         let floor = key.name.starts_with("topic.floor.").then_some(floor);
         Self {

@@ -1,4 +1,4 @@
-//! Nodes start on disk snapshots whose logs do not continue into those of the others.
+//! Nodes start on disk snapshots whose logs cannot simply be continued from the other nodes' logs.
 
 use anyhow::{Context, Result, ensure};
 use kuorum_client::ProducerRecord;
@@ -46,8 +46,9 @@ pub(super) async fn older_than_purge(lab: &Lab, victim: Machine) -> Result<()> {
     workload.read_back().await
 }
 
-/// Two machines start on older snapshots, and use terms and leader epochs again. The third, which is
-/// `victim` and a controller, starts last on a snapshot from after several elections.
+/// Two machines start on older snapshots, and reuse Raft terms and leader epochs. The third
+/// machine, which runs `victim` and a controller, starts last on a snapshot from after several
+/// elections.
 pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<()> {
     let (operator, cluster, controller) = (&lab.operator, &lab.cluster, Machine::Controller(3));
     lab.workload.stop().await?;
@@ -84,7 +85,8 @@ pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<(
         lab.replace_disk(controller).await?;
     }
     operator.wait_until_in_sync().await?;
-    // The salvaged records have the offsets and epochs of others, and must outlast a restart.
+    // The salvaged records have the same offsets and leader epochs as different records in the log,
+    // and must survive a restart.
     cluster.stop(victim).await?;
     cluster.start(&[victim]);
     operator.wait_until_in_sync().await?;

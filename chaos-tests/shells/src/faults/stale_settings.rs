@@ -1,4 +1,5 @@
-//! A broker misses the change of settings that saves some records, and later leads.
+//! A broker misses a change of settings that keeps some records from being removed, and later
+//! becomes the leader.
 
 use std::time::Duration;
 

@@ -89,7 +89,7 @@ struct Story<'a> {
     /// The victim, and the controller that shares its machine in a combined case.
     victims: Vec<Machine>,
     baseline: &'a Baseline,
-    /// The operator's work, until it is done.
+    /// The work that the operator does during the fault, or `None` once that work is done.
     meanwhile: Option<&'a Meanwhile>,
     began: Instant,
     report: Report,
@@ -354,7 +354,8 @@ impl Story<'_> {
         self.cluster.start(&[self.victim]);
         self.check_service().await?;
         self.lead_again().await?;
-        // Open descriptors hide the loss of the files until the process ends.
+        // Restart the broker, because open file descriptors hide the loss of the files until the
+        // process ends.
         self.cluster.cut_power(&[self.victim]).await;
         self.cluster.start(&[self.victim]);
         self.lead_again().await
@@ -610,8 +611,8 @@ impl Story<'_> {
         self.lab.operator.wait_until_in_sync().await
     }
 
-    /// A replica that was moved off a failed disk and back is on the other disk, and the broker keeps
-    /// its first log as a stray.
+    /// Deletes a stray log. A replica that was moved off a failed disk and back to the same broker
+    /// is now on the other disk, and the broker keeps the replica's first log as a stray.
     fn delete_moved_stray(&self) -> Result<()> {
         let (data, stray) = (
             self.cluster.data(self.victim),

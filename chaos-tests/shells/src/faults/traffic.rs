@@ -19,9 +19,9 @@ use super::role::Role;
 use super::workload::{MAX_PAUSE, Workload};
 use crate::cluster::{bootstrap, eventually};
 
-/// Each has one producer. They share a leader, and so its links.
+/// Each topic has one producer. The topics have the same leader, and so share that leader's links.
 pub(super) const TOPICS: [&str; 3] = ["clicks", "searches", "views"];
-/// The bytes a second of all producers together, unless a case sets another rate.
+/// The bytes per second of all producers together, unless a case sets another rate.
 pub(super) const CALM_RATE: u64 = 24_000;
 const RECORD_BYTES: usize = 2_000;
 const STEPS_PER_SECOND: u32 = 10;
@@ -29,12 +29,12 @@ const STEPS_PER_SECOND: u32 = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Acks {
     One,
-    /// With idempotence.
+    /// `acks=all`, with idempotence.
     All,
 }
 
 impl Acks {
-    /// The value of the producer's setting.
+    /// The value of the producer's `acks` setting.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::One => "1",
@@ -58,7 +58,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// Creates the topics, and starts to write them at the calm rate.
+    /// Creates the topics, and starts to write to them at `CALM_RATE`.
     pub(super) async fn start(lab: &Lab, acks: Acks) -> Result<Self> {
         for topic in TOPICS {
             let configs = json!({ "segment.bytes": "1048576" });

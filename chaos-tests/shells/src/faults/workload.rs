@@ -336,7 +336,8 @@ impl Workload {
                     "{topic} stops at {position:?} of {end}"
                 );
                 for record in consumer.poll(POLL).await? {
-                    // A replica that was away may lead before it has compacted a deleted key.
+                    // A replica that was away may lead before it has compacted a deleted key, so
+                    // ignore the key's records that precede a tombstone.
                     let Some(value) = record.value else {
                         for (_, read) in reads.extract_if(.., |(key, _)| *key == record.key) {
                             tracing::info!("a tombstone follows {read:?}");

@@ -1,4 +1,5 @@
-//! Whether the nodes and clients of a run have reached the same state, and whether it is correct.
+//! Whether the nodes and clients of a run have reached the same state, and whether that state is
+//! correct.
 
 use super::client;
 use super::shared::Shared;

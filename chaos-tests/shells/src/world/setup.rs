@@ -112,7 +112,8 @@ fn properties(plan: &Plan, machine: Machine) -> Properties {
     lines.insert("broker.session.timeout.ms", "4000".to_owned());
     if plan.has_balancer {
         lines.insert("balancer.mode", "balance".to_owned());
-        // The balancer waits less than many outages last.
+        // Make the balancer's wait shorter than many outages, so that the balancer replaces
+        // replicas during a run.
         lines.insert("balancer.replace.after.ms", "1000".to_owned());
     }
     lines

@@ -25,7 +25,7 @@ pub(super) struct Shared {
     pub(super) progress: Mutex<Progress>,
 }
 
-/// What the clients are to do, and how far they are.
+/// What the clients are to do, and how far they have got.
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) orders: Orders,

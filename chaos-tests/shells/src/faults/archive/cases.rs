@@ -45,7 +45,7 @@ pub(in crate::faults) enum ArchiveFault {
     NoHardLinks,
     /// More is restored than the disks can hold.
     RefillsTooLarge,
-    /// The controllers' clocks are ahead of a tiered topic's retention for some seconds.
+    /// For some seconds, the controllers' clocks are ahead by more than a tiered topic's retention.
     ClocksAhead,
 }
 

@@ -1,4 +1,4 @@
-//! Lost disks and operators' mistakes, which the restore points must outlast.
+//! Lost disks and operators' mistakes, which the restore points must survive.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Restores whose refills cannot work as usual. The other topics must notice nothing.
+//! Restores whose refills (downloads of older records to the replicas) cannot work as usual. The
+//! other topics must not be affected.
 
 use std::io;
 use std::time::Duration;
@@ -16,10 +17,12 @@ use crate::faults::workload::MAX_PAUSE;
 
 const LIVE: &str = "live";
 const RECORD_BYTES: usize = 3_000;
-/// The records of a restored topic. The free space holds one such topic, and most of a second.
+/// The number of records in a restored topic. The free space holds one such topic, and most of a
+/// second.
 const RESTORED_RECORDS: usize = 20;
 const FREE_BYTES: u64 = 110_000;
-/// They fit beside one refill, but not beside several that stopped when space ran low.
+/// The number of records written to a live topic. These records fit on the disk beside one refill,
+/// but not beside several refills that stopped when space ran low.
 const LIVE_RECORDS: usize = 8;
 /// Long enough for several attempts of each refill.
 const REFILL_TIME: Duration = Duration::from_secs(10);
@@ -102,8 +105,8 @@ async fn write(lab: &ArchiveLab, topic: &str, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Keeps reporting [`FREE_BYTES`], less what each broker's segments have grown by. Returns only
-/// with an error.
+/// Keeps setting each broker's free space to [`FREE_BYTES`] minus the growth of the broker's
+/// segments. Returns only with an error.
 async fn limit_space(lab: &ArchiveLab) -> Result<()> {
     let mut disks = Vec::new();
     for broker in BROKERS.map(Machine::Broker) {
@@ -122,7 +125,8 @@ async fn limit_space(lab: &ArchiveLab) -> Result<()> {
     }
 }
 
-/// The other files are left out, because they are large beside these small logs.
+/// Returns the total size of the segments. Other files are left out, because they are large
+/// compared with these small logs.
 fn segment_bytes(dir: &SimDir) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in dir.list()? {

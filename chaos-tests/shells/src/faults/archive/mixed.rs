@@ -58,7 +58,7 @@ pub(super) async fn run(lab: &ArchiveLab) -> Result<()> {
         Err(error) = run.watch_local_starts() => return Err(error),
     };
     // Applications must be stopped during a restore. A member that is only dropped goes on retrying
-    // its commit, which would then move the group in the restored cluster.
+    // its commit, which would then move the group's offsets in the restored cluster.
     member.close(MAX_PAUSE).await?;
     lab.begin_restore(None).await?;
     lab.confirm_recovery().await?;

@@ -66,7 +66,7 @@ fn a_new_url_is_used_only_once_it_has_the_objects() {
     .unwrap();
 }
 
-/// Copies the objects of the first store that are `wanted` to the other.
+/// Copies the `wanted` objects from the first store to the second store.
 fn copy_objects(lab: &ArchiveLab, wanted: impl Fn(&str) -> bool) {
     for (url, bytes) in lab.bucket().objects() {
         if url.starts_with(URL) && wanted(&url) {

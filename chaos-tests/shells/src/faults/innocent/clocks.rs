@@ -17,8 +17,8 @@ use crate::faults::stale_settings::Endangered;
 const DAY: Duration = Duration::from_secs(86_400);
 /// Longer than the default retention of records, offsets and salvage.
 const JUMP_MS: i64 = 10 * 86_400_000;
-/// Long enough for every broker to compare its clock with the controllers', and then to apply
-/// retention and compaction.
+/// Long enough for every broker to compare its clock with the controllers' clocks, and then to
+/// apply retention and compaction.
 const SKEW_TIME: Duration = Duration::from_secs(10);
 const DELETED: &str = "deleted-by-mistake";
 
@@ -26,7 +26,8 @@ const DELETED: &str = "deleted-by-mistake";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clocks {
     TwoControllers,
-    /// Also the leader's, which restarts meanwhile and so forgets the earlier time.
+    /// The clocks of two controllers and of the leader. The leader restarts meanwhile, and so
+    /// forgets the earlier time.
     TwoControllersAndRestart,
     /// The only controller, and the leader that shares its machine.
     SoleController,
@@ -34,7 +35,8 @@ pub(super) enum Clocks {
 }
 
 impl Story<'_> {
-    /// The final read checks the offset of the group that has been idle since the baseline.
+    /// Jumps the clocks past the topics' retention. The case's final read also checks the committed
+    /// offset of the group that has been idle since the baseline.
     pub(super) async fn clocks_and_retention(&self, clocks: Clocks) -> Result<()> {
         let topics = Endangered::create(self.lab, 7 * DAY).await?;
         self.jump(clocks).await?;
@@ -60,7 +62,8 @@ impl Story<'_> {
         check_kept().context("copy-stays")
     }
 
-    /// The replay at the end of the case needs the items.
+    /// Jumps the clocks while salvage items exist. The items must survive, because the end of the
+    /// case replays them.
     pub(super) async fn clocks_and_salvage(&self) -> Result<()> {
         self.pause_leader(Followers::Lagging).await?;
         self.operator.wait_until_in_sync().await?;
@@ -77,7 +80,8 @@ impl Story<'_> {
 
     async fn jump(&self, clocks: Clocks) -> Result<()> {
         let (lab, leader) = (self.lab, Machine::Broker(LEADER));
-        // Transactions and their ids do expire by the clock, which would end that application.
+        // Stop the workload first. Transactions and transactional ids do expire by the clock, which
+        // would end the workload's transactional application.
         lab.workload.stop().await?;
         let (active, standby) = (lab.machine(Role::Active)?, lab.machine(Role::Standby)?);
         let machines = match clocks {
@@ -122,7 +126,7 @@ impl Story<'_> {
                 self.cluster.node(machine).is_retired = true;
             }
         }
-        // The brokers compare their clocks with the remaining voter's.
+        // Give the brokers time to compare their clocks with the clock of the remaining voter.
         sleep(SKEW_TIME).await;
         Ok(())
     }

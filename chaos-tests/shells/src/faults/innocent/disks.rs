@@ -1,4 +1,4 @@
-//! Disk errors that pass, and disks that all have the same trouble.
+//! Transient disk errors, and faults that affect all disks alike.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::faults::traffic::TOPICS;
 use crate::faults::workload::{PAYMENTS, TRANSFERS};
 
 const SLOW_SYNC: Duration = Duration::from_secs(3);
-/// Longer than it takes to find a disk hung or full, and to act on that.
+/// Longer than a broker takes to detect a hung or full disk and to react.
 const OUTAGE: Duration = Duration::from_secs(10);
 /// Longer than `log.retention.check.interval.ms`.
 const SHORTAGE: Duration = Duration::from_millis(2_500);
@@ -29,7 +29,7 @@ const YOUNG: &str = "young";
 /// Which replicas of a partition cannot be read.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Copies {
-    /// The only one.
+    /// The partition's only replica.
     Last,
     All,
     /// The leader, whose followers are seconds behind.
@@ -72,7 +72,7 @@ impl Story<'_> {
         let (operator, workload) = (self.operator, &self.lab.workload);
         operator.create_topic(EXPIRING, &json!({})).await?;
         operator.make_leader(Machine::Broker(LEADER)).await?;
-        // Retention must find closed segments to delete, without having to open a new one.
+        // Retention must find closed segments to delete, without having to open a new segment.
         for _ in 0..20 {
             workload.write(EXPIRING).await?;
         }
@@ -143,7 +143,8 @@ impl Story<'_> {
     pub(super) async fn volume_missing(&self) -> Result<()> {
         let broker = Machine::Broker(LEADER);
         self.leave_one_replica().await?;
-        // The broker stops before it would report these replicas' directories by itself.
+        // Create a new topic, and stop the broker before its regular report of which directories
+        // hold the new replicas.
         let topic = json!({ "name": YOUNG, "partitions": BROKERS.len(), "replication_factor": 1 });
         self.operator.post("/topics", &topic).await?;
         eventually(SETTLE, async || {

@@ -1,5 +1,5 @@
-//! Causes in the network and in the operator's work, after which followers lag or a leader is
-//! silent.
+//! Harmless causes of lagging followers or a silent leader, in the network and in the operator's
+//! work.
 
 use std::time::Duration;
 
@@ -18,12 +18,14 @@ use crate::faults::setup::MACHINES;
 use crate::faults::traffic::{CALM_RATE, TOPICS};
 use crate::firewall::Rule;
 
-/// The bytes a second of a limited link, and of the producers when they overload it.
+/// The bytes per second that a limited link carries, and that the producers write when they
+/// overload the link.
 const LINK_RATE: u64 = 100_000;
 const OVERLOAD_RATE: u64 = 250_000;
-/// Leaves the followers six seconds behind.
+/// A burst of this length leaves the followers six seconds behind.
 const BURST: Duration = Duration::from_secs(4);
-/// Leaves the followers behind for several lag times.
+/// An overload of this length leaves the followers behind for several times
+/// `replica.lag.time.max.ms`.
 const OVERLOAD: Duration = Duration::from_secs(18);
 /// Longer than a session.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -37,7 +39,7 @@ const OUTAGE: Duration = Duration::from_secs(10);
 pub(super) enum Followers {
     CaughtUp,
     Lagging,
-    /// They have left the ISR, and the topics allow unclean elections.
+    /// The followers have left the ISR, and the topics allow unclean elections.
     OutOfSync,
 }
 
@@ -54,7 +56,7 @@ pub(super) enum Change {
     Roll,
 }
 
-/// The causes.
+/// The methods that bring about each cause.
 impl Story<'_> {
     pub(super) async fn overload(&self, receivers: &[i32]) -> Result<()> {
         self.limit_links_to(receivers);
@@ -76,8 +78,9 @@ impl Story<'_> {
         self.wait_for_followers().await
     }
 
-    /// A simulated process cannot be stopped, so its messages are held instead. It gets its
-    /// clients' requests before the news of its successor, which is the worse order.
+    /// Pauses the leader. A simulated process cannot be suspended, so its messages are held back
+    /// instead. Afterwards the leader gets its clients' requests before it learns of its successor,
+    /// which is the more dangerous order.
     pub(super) async fn pause_leader(&self, followers: Followers) -> Result<()> {
         match followers {
             Followers::CaughtUp => {}
@@ -121,7 +124,8 @@ impl Story<'_> {
         }
         eventually(SETTLE, async || {
             if change == Change::Election {
-                // An election that finds a backlog gives up, and the operator repeats it.
+                // An election that finds the followers lagging gives up, so the operator repeats
+                // the election.
                 let election = json!({ "type": "preferred" });
                 operator.post("/elections", &election).await?;
             }
@@ -140,7 +144,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Each further broker stops with a backlog, and with the return of leaders under way.
+    /// Restarts the remaining brokers in turn. Each broker stops while its followers lag, and while
+    /// leadership is moving back to the preferred leaders.
     async fn finish_roll(&self) -> Result<()> {
         self.cluster.start(&[Machine::Broker(LEADER)]);
         for broker in [2, 3].map(Machine::Broker) {
@@ -159,7 +164,7 @@ impl Story<'_> {
         self.cluster.firewall.set(block(&brokers, &brokers));
         sleep(OUTAGE).await;
         self.cluster.firewall.set(Vec::new());
-        // The controller takes the links to be down for some seconds more.
+        // Wait, because the controller still considers the links down for some more seconds.
         sleep(OUTAGE).await;
         Ok(())
     }
@@ -174,9 +179,10 @@ impl Story<'_> {
     }
 }
 
-/// The steps that they share.
+/// The steps that the causes share.
 impl Story<'_> {
-    /// Limits the links from the other brokers to each of `receivers`, and no others.
+    /// Limits the links from the other brokers to each of `receivers`, and lifts the limits on all
+    /// other links.
     pub(super) fn limit_links_to(&self, receivers: &[i32]) {
         let links = receivers.iter().flat_map(|receiver| {
             let senders = BROKERS.into_iter().filter(move |sender| sender != receiver);
@@ -261,7 +267,7 @@ impl Story<'_> {
         ))
     }
 
-    /// Checks that other brokers than `leader` lead the traffic's topics.
+    /// Checks that `leader` no longer leads any of the traffic's topics.
     fn check_has_left(&self, leader: i32) -> Result<()> {
         for topic in TOPICS {
             let found = self.partition(topic)?.leader;

@@ -1,5 +1,5 @@
-//! Cases in which the sign of a fault has an innocent cause, or shows on all nodes. The actions
-//! that follow such signs are listed in docs/internals/faults.md.
+//! Cases in which the symptom of a fault has a harmless cause, or appears on all nodes. The actions
+//! that the cluster takes on such symptoms are listed in docs/internals/faults.md.
 //!
 //! Producers keep writing from before the cause until after the recovery.
 
@@ -37,7 +37,7 @@ const SALVAGE_SCAN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 enum Cause {
-    /// The producers offer more than the links to these brokers carry.
+    /// The producers write more than the links to these brokers can carry.
     Overload(&'static [i32]),
     /// A follower that was stopped saturates its link while it catches up.
     CatchUp,
@@ -49,7 +49,7 @@ enum Cause {
     LinksDown,
     /// No broker reaches a controller.
     ControllersUnreachable,
-    /// Every sync of every broker takes longer than one of a hung disk.
+    /// Every sync of every broker takes longer than the time after which a disk counts as hung.
     SlowSyncs,
     FullDisks,
     /// These brokers briefly lack file descriptors while retention is due.
@@ -142,7 +142,7 @@ impl Innocent {
         })
     }
 
-    /// Changes the files of the stopped nodes.
+    /// Changes the properties files of the stopped nodes.
     pub(super) fn configure(self, cluster: &Cluster) {
         let shrinks_isr = matches!(
             self.cause,
@@ -154,7 +154,8 @@ impl Innocent {
                 properties.remove("replica.lag.time.max.ms");
             }
             if matches!(self.cause, Planned(Change::Election)) {
-                // The automatic return would come first.
+                // Otherwise the automatic preferred election would move the leaders before the case
+                // does.
                 properties.insert("auto.leader.rebalance.enable", "false".to_owned());
             }
         }
@@ -195,7 +196,8 @@ impl Innocent {
         story.traffic.stop().await?;
         lab.workload.read_back().await?;
         if matches!(self.cause, Pause(Followers::OutOfSync)) {
-            // The final comparison of the replicas rejects any unclean election.
+            // Delete the topics, because the final comparison of the replicas fails on any unclean
+            // election.
             for topic in traffic::TOPICS {
                 lab.operator.delete_topic(topic).await?;
             }
@@ -251,8 +253,8 @@ impl Story<'_> {
         .await
     }
 
-    /// Appends an item's records to their topic and deletes the item, as the runbook says. The
-    /// checks then accept those records at any offset.
+    /// Appends a salvage item's records to their topic and deletes the item, as the runbook says.
+    /// The checks then accept those records at any offset.
     async fn replay(&self, item: &SalvageItem) -> Result<()> {
         let path = format!("/salvage/{}", item.id);
         eventually(SETTLE, async || {
