@@ -50,9 +50,9 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 /// A broker's process. Broker `n` runs on machine `n`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Process {
-    /// When it started, which is the zero of its monotonic clock.
+    /// When the process started, which is the zero of its monotonic clock.
     started: Duration,
-    /// `None` until it has heard from a controller.
+    /// `None` until the process has heard from a controller.
     expiry: Option<ExpiryClock>,
 }
 
@@ -88,7 +88,8 @@ impl World {
 
     fn play(&mut self) -> Result<(), Violation> {
         for _ in 0..EPISODES {
-            // Long enough that no broker still keeps a time of the last episode.
+            // Wait long enough that no broker still expires data by a time from the previous
+            // episode.
             self.settle(0)?;
             for _ in 0..self.random.below(ROUNDS_OF_DELAY) {
                 if self.random.below(4) == 0 {
@@ -98,15 +99,18 @@ impl World {
                 self.check("nothing-expires-early", |ahead| ahead <= 0)?;
             }
         }
-        // This time it was the true time that all clocks had missed.
+        // Finally all clocks jump ahead and stay there, as if they had been slow and were
+        // corrected. The brokers must follow this jump.
         self.settle(10 * DAY_MS)
     }
 
-    /// Sets all clocks, and checks that the brokers follow although they restart in turn.
+    /// Sets all clocks, and checks that the brokers adopt the new time although they restart in
+    /// turn.
     fn settle(&mut self, ahead_ms: i64) -> Result<(), Violation> {
         self.machines.fill(ahead_ms);
         self.note(&format!("all clocks are {ahead_ms} ms ahead"));
-        // A wait that is under way ends first, and then the one for this time.
+        // Allow for two delays: a broker first finishes a delay that is already under way, and then
+        // waits out the delay for the new time.
         for _ in 0..=2 * ROUNDS_OF_DELAY + 1 {
             self.round(false);
             self.check("nothing-expires-early", |ahead| ahead <= ahead_ms)?;
@@ -125,7 +129,8 @@ impl World {
         self.note(&format!("the clocks are {:?} ms ahead", self.machines));
     }
 
-    /// Lets every broker compare the clocks. One may restart first, while the others run.
+    /// Lets every broker compare the clocks. One broker may restart first, while the other brokers
+    /// keep running.
     fn round(&mut self, has_outages: bool) {
         self.elapsed += ROUND;
         let restarts = self.random.below(4 * BROKERS);

@@ -1,5 +1,5 @@
 //! A leader that was replaced by a planned change, or because its session expired, acknowledges no
-//! more acks=1 writes. One that has stopped waiting for the controllers is exempt.
+//! more acks=1 writes. A leader that has stopped waiting for the controllers is exempt.
 
 use std::collections::BTreeMap;
 

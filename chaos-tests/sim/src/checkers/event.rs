@@ -171,10 +171,12 @@ pub enum Event {
         broker: BrokerId,
         leader_epoch: LeaderEpoch,
         last: Offset,
-        /// Whether a controller has answered it, and it has not given up on them since.
+        /// Whether a controller has answered the broker, and the broker has not stopped waiting for
+        /// the controllers since.
         has_session: bool,
     },
-    /// A planned change or the expiry of its session ended a broker's `leader_epoch`.
+    /// A broker's leadership in `leader_epoch` was ended by a planned change or by the expiry of
+    /// the broker's session.
     Deposed {
         partition: PartitionNumber,
         broker: BrokerId,

@@ -1,8 +1,9 @@
 //! Records lost in an unclean election are salvaged: a replica saves exactly the range that it
 //! truncates, once. At the end, every committed record is in the log or salvaged on some broker.
 //!
-//! A process also salvages what it acknowledged alone and truncates after a clean election. One that
-//! acknowledged nothing alone salvages nothing then.
+//! After a clean election, a broker process salvages the truncated records that it had acknowledged
+//! with `acks=1`. A process that acknowledged no such record salvages nothing after a clean
+//! election.
 //!
 //! The exceptions are records removed by DeleteRecords, and disks that were lost or failed.
 
@@ -172,7 +173,7 @@ fn judge(
 }
 
 /// Checks that a truncation after a clean election salvaged the `acknowledged` offsets. As in
-/// [`judge`], the item may omit those below `before`.
+/// [`judge`], the salvage item may omit the offsets below `before`.
 fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset) -> Verdict {
     let saved = match aside {
         None => Offset::ZERO..Offset::ZERO,
@@ -192,8 +193,9 @@ fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset)
     }
 }
 
-/// Checks that no broker has a record in two items, because replaying both would duplicate it.
-/// Items that were acknowledged alone are known to repeat records.
+/// Checks that no broker has a record in two salvage items, because replaying both would duplicate
+/// the record. Items saved for `acks=1` writes are exempt, because they are known to repeat
+/// records.
 fn once(partition: &PartitionState<'_>) -> Verdict {
     let mut seen: BTreeSet<(BrokerId, Place)> = BTreeSet::new();
     for item in partition

@@ -1,5 +1,5 @@
-//! After a planned change, the new leader has every record of the old one that was acknowledged
-//! with acks=1.
+//! After a planned change of leader, the new leader has every record that the old leader had and
+//! that was acknowledged with acks=1.
 
 use super::{Checker, Event, PartitionNumber, Verdict};
 use kuorum_protocol::{LeaderEpoch, Offset};

@@ -17,7 +17,7 @@ pub enum SetAside {
         end: Offset,
         complete: bool,
     },
-    /// Only what the replica may have acknowledged alone was salvaged.
+    /// Only the records that the replica may have acknowledged with `acks=1` were salvaged.
     Alone {
         first: Offset,
         end: Offset,
@@ -39,7 +39,8 @@ pub struct Salvaged {
     pub first: Offset,
     pub end: Offset,
     pub records: Vec<(Offset, Logged)>,
-    /// Whether it was salvaged only because the broker had acknowledged records alone.
+    /// Whether the item was salvaged only because the broker had acknowledged records with
+    /// `acks=1`.
     pub acknowledged_alone: bool,
 }
 

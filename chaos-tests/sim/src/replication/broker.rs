@@ -60,7 +60,8 @@ pub(super) struct Node {
     pub(super) wall_offset: i64,
     /// What its heartbeats report about its replicas and links.
     pub(super) condition: Condition,
-    /// Whether its directory is offline because the disk is hung, if it has ever been.
+    /// Whether the broker's directory is offline because the disk is hung. `None` if the directory
+    /// has never been offline for that reason.
     pub(super) is_offline: Option<bool>,
 }
 
@@ -101,7 +102,8 @@ struct Leaving {
 }
 
 impl Leaving {
-    /// Whether the partitions are now handed over even to successors that lag.
+    /// Whether the shutdown is so near its deadline that partitions are handed over even to
+    /// successors that lag.
     fn is_out_of_time(self, elapsed: Duration) -> bool {
         elapsed + Duration::from_secs(1) >= self.since + SHUTDOWN_TIMEOUT
     }

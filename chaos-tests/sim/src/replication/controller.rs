@@ -1,8 +1,9 @@
-//! The controllers, modelled as one linear log of batches from `kuorum_rules` that brokers see late.
+//! The controllers, modelled as one linear log of batches from `kuorum_rules` that brokers see
+//! late.
 //!
 //! Raft is assumed to be correct. The active controller may disappear and return in a new epoch
-//! without its unrecorded state. A deposed one keeps deciding for a while, and its batches must be
-//! ignored.
+//! without its unrecorded state. A deposed controller keeps deciding for a while, and its batches
+//! must be ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -532,7 +533,8 @@ impl Controller {
         }
     }
 
-    /// Whether a preferred election or an automatic return has yet to be decided.
+    /// Whether a preferred election or an automatic return to the preferred leader has yet to be
+    /// decided.
     pub(super) fn has_pending_elections(&mut self) -> bool {
         self.active.is_some() && (!self.elections.is_empty() || self.soft.holds_mut().has_returns())
     }

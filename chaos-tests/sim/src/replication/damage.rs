@@ -50,8 +50,8 @@ impl Peers for Site<'_, '_> {
     }
 }
 
-/// Whether a batch's leader epoch would be wrong beside any other damage, if the segment at `base`
-/// held the bytes `changed`.
+/// Whether the log would have a batch with a wrong leader epoch together with any other damage,
+/// including a second wrong epoch, if the segment at `base` held the bytes `changed`.
 fn hides_an_epoch(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<bool> {
     let (mut count, mut is_damaged) = (0, false);
     for segment in log.segments() {
@@ -136,8 +136,8 @@ impl World {
                 let byte = file.read_up_to(1, position)?[0] ^ (1 << self.random.below(8));
                 let mut flipped = file.read_up_to(file.len()? as usize, 0)?;
                 flipped[position as usize] = byte;
-                // No checksum covers a batch's epoch. Above the checkpoint, recovery infers it from
-                // the neighbouring batches, which works only if nothing else is damaged.
+                // No checksum covers a batch's epoch. Above the checkpoint, recovery infers the
+                // epoch from the neighbouring batches, which works only if nothing else is damaged.
                 if is_recent && hides_an_epoch(hosted.lock().partition.log(), base, &flipped)? {
                     return Ok(None);
                 }

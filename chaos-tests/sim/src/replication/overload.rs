@@ -1,5 +1,5 @@
-//! Probes with saturated links and hung disks. A sign that has an innocent cause, or that all
-//! brokers show, must move no leader.
+//! Fault scenarios (probes) with saturated links and hung disks. A symptom that has a harmless
+//! cause, or that all brokers show, must move no leader.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ impl Node {
 }
 
 impl World {
-    /// Runs the probe that the seed selects. Half of the seeds run none, which saves time.
+    /// Runs the probe that the seed selects. Half of the seeds run no probe, which saves time.
     pub(super) fn probe_overload(&mut self) {
         match self.plan.seed % 8 {
             1 => self.probe_slow_followers(),
@@ -30,8 +30,8 @@ impl World {
         }
     }
 
-    /// Followers get records regularly, but fewer than are written. They report nothing, as those
-    /// of an older release.
+    /// Followers get records regularly, but fewer than are written. Like followers of an older
+    /// release, they do not report that their links are saturated.
     fn probe_slow_followers(&mut self) {
         self.network.saturate(self.plan.replica_lag_time_max / 8);
         self.write_without_elections("the followers were slow");
@@ -71,8 +71,9 @@ impl World {
         }
     }
 
-    /// The disks of a partition's leader and of further members hang, until only one member syncs in
-    /// time. That one must lead, and only the hung members that the minimum ISR needs may stay.
+    /// The disks of a partition's leader and of other ISR members hang, until only one member syncs
+    /// in time. That member must become the leader, and hung members may stay in the ISR only if
+    /// `min.insync.replicas` needs them.
     fn probe_some_disks_hung(&mut self) {
         let before = self.partition_image(0);
         let Some(sound) = (before.isr.iter().copied()).find(|id| Some(*id) != before.leader) else {
@@ -130,7 +131,8 @@ impl World {
         self.plan.replica_lag_time_max / 10
     }
 
-    /// Carries out what a heartbeat's response says about disks, once the broker reports on its own.
+    /// Carries out what a heartbeat response says about disks, if the broker reports a sync status
+    /// for its own disk.
     pub(super) fn follow_disk_orders(&mut self, broker: BrokerId, orders: &DiskOrders) {
         let node = self.node(broker);
         let Some(status) = node.condition.syncs.get(&node.directory).copied() else {

@@ -139,7 +139,7 @@ impl Checks {
         }
     }
 
-    /// A record's last delivery has a response of its own.
+    /// Checks that a record's last delivery attempt is alone in its response.
     pub fn last_delivery(&mut self, acquired: &Acquired, is_last: bool) {
         let records: i64 = acquired
             .ranges

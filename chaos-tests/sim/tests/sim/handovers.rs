@@ -1,4 +1,5 @@
-//! Scripted histories of leaders that hold acks=1 writes. The checkers see to it that none is lost.
+//! Scripted histories of leaders that hold acks=1 writes. The checkers verify that no acknowledged
+//! write is lost.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ const MOMENT: Duration = Duration::from_millis(200);
 const SECOND: Duration = Duration::from_secs(1);
 const SESSION: Duration = Duration::from_secs(2);
 
-/// Each planned change of the leader of a partition whose replicas are 2, 1, 3 and which 1 leads.
+/// A named kind of planned leader change, for a partition whose replicas are 2, 1, 3 and whose
+/// leader is broker 1.
 type Change = (&'static str, fn(&mut ScriptedRun));
 const ELECTION: Change = ("election", ScriptedRun::elect_preferred);
 const RETURN: Change = ("return", ScriptedRun::return_leaders);
@@ -38,7 +40,7 @@ fn begin() -> ScriptedRun {
     story
 }
 
-/// Leaves a record that broker 1 has acknowledged and `followers` lack.
+/// Returns a run with a record that broker 1 has acknowledged and that `followers` lack.
 fn with_backlog(followers: &[i32]) -> ScriptedRun {
     let mut story = begin();
     for follower in followers {

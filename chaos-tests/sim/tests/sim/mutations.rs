@@ -444,7 +444,8 @@ const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::Read
 /// Rules that the `mutation_` tests of the controllers' quorum must notice.
 const OF_QUORUM: [Mutation; 1] = [Mutation::SlowQuorumDeposes];
 
-/// Rules for errors that pass. A `mutation_` test of the storage, broker or rules crate catches each.
+/// Rules for transient errors. A `mutation_` test of the storage, broker or rules crate catches the
+/// removal of each rule.
 const OF_PASSING_ERRORS: &[Mutation] = &[
     Mutation::ShortageFailsDirectory,
     Mutation::CopiesWaitForSpace,
@@ -600,7 +601,7 @@ const OF_ARCHIVE_FORMATS: [Mutation; 2] = [
 ];
 
 /// Rules for what stock clients do and for a controller's stalls, which the simulation lacks. A
-/// `mutation_` test of the storage, broker or metadata crate catches each.
+/// `mutation_` test of the storage, broker or metadata crate catches the removal of each rule.
 const OF_STOCK_CLIENTS: &[Mutation] = &[
     Mutation::DuplicatesOutliveTransaction,
     Mutation::MetadataListsNoBroker,

@@ -1,4 +1,5 @@
-//! Drives a broker's holds on acks=1 writes, and shows the checkers how its leaderships end.
+//! Drives a broker's holds on acks=1 writes, and tells the checkers how the broker's leaderships
+//! end.
 
 use kuorum_metadata::rpc::HeartbeatReply;
 use kuorum_metadata::{MetadataImage, PartitionImage};
@@ -9,7 +10,8 @@ use crate::checkers::{Event, PartitionNumber};
 use crate::replication::{World, view};
 
 impl World {
-    /// Passes a reply to the holds. As over HTTP, only one reply to the latest heartbeat arrives.
+    /// Passes a heartbeat reply to the broker's hold state. As over HTTP, only the latest heartbeat
+    /// gets a reply, and only once.
     pub(super) fn hold_as_asked(&mut self, broker: BrokerId, number: u64, reply: &HeartbeatReply) {
         let now = self.now().monotonic;
         if let Some(process) = &mut self.node(broker).process
@@ -58,7 +60,8 @@ impl World {
         };
         let is_out_of_time =
             (process.leaving).is_some_and(|it| it.is_out_of_time(self.queue.elapsed()));
-        // The causes of the hand-overs of impaired and stalled leaders begin with "leader".
+        // When an impaired or stalled leader is replaced, the recorded cause begins with "leader".
+        // Such a change is not planned.
         let is_planned = !is.fenced
             && [Some(is.epoch), process.broker_epoch] == [Some(was.epoch); 2]
             && new.leader_epoch == old.leader_epoch.next()

@@ -32,7 +32,8 @@ pub(in crate::replication) struct Replica {
     pub(super) proposed: Option<u64>,
     pub(super) led: Option<LeaderEpoch>,
     pub(super) high_watermark: Offset,
-    /// The offsets in its log that it acknowledged with `acks=1` to producers without an id.
+    /// The offsets in the replica's log that this broker acknowledged with `acks=1` to producers
+    /// without an id.
     pub(super) acknowledged_alone: Vec<Offset>,
 }
 

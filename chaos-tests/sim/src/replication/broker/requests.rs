@@ -364,7 +364,7 @@ impl World {
         });
     }
 
-    /// Holds a write by delivering it to the same process again.
+    /// Delays a write by delivering the request to the same process again a little later.
     fn try_again_soon(
         &mut self,
         broker: BrokerId,
