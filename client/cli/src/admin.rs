@@ -36,7 +36,8 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Admin {
     addresses: Vec<String>,
     http: Http,
-    /// Unset until a request begins, so that neither a prompt nor a long job uses the timeout up.
+    /// Unset until a request begins, so that neither a prompt nor a long job counts against the
+    /// timeout.
     deadline: Mutex<Option<Instant>>,
     timeout: Duration,
 }
@@ -610,7 +611,8 @@ pub(crate) fn percent_encoded(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()
 }
 
-/// Writes the names `.` and `..` as the admin API takes them. A URL would resolve them.
+/// Escapes the names `.` and `..` in the form that the admin API expects. Unescaped, they would be
+/// resolved as relative path segments.
 fn escape_dots(target: &str) -> String {
     let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
     let segments = path.split('/').map(|segment| match segment {

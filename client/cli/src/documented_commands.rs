@@ -1,7 +1,8 @@
-//! Gives the parser every `kuorum` command in the manual, the alert rules and health's remedies.
+//! Runs the argument parser on every `kuorum` command in the manual, the alert rules and the health
+//! report's remedies.
 //!
-//! A command in a code block must parse. One in a sentence may lack required arguments, but every
-//! subcommand, option and value that it has must be valid.
+//! A command in a code block must parse. A command in a sentence may lack required arguments, but
+//! every subcommand, option and value that it has must be valid.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,8 @@ use crate::Cli;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// The arguments of `kuorum` where a shell would run it, and not where it names a user or a
-/// namespace.
+/// Matches the arguments of `kuorum` where a shell would run it as a command, but not where the
+/// word names a user or a namespace.
 static INVOCATION: LazyLock<Regex> = LazyLock::new(|| {
     let before = r"(?:^|[|;&(]|\$ | -- |sudo |exec (?:[^- ][^ ]* )?) *(?:[A-Z_]+=[^ ]* +)*";
     let arguments = r#"(?:'[^']*'|"[^"]*"|[^|;&<>)#])*"#;
@@ -149,7 +150,8 @@ fn in_file(path: &Path) -> Vec<Example> {
 
 #[test]
 fn every_documented_command_parses() {
-    // docs/health.md is generated from the fixed remedies. The health checks compose the others.
+    // docs/health.md is generated from the fixed remedies. The health checks build the other
+    // remedies at run time, so their source is searched too.
     let sources = [
         "README.md",
         "CHANGELOG.md",

@@ -86,7 +86,8 @@ impl KafkaAdmin {
             ..MetadataRequest::default()
         };
         let too_few = |response: &MetadataResponse| {
-            // While all brokers are fenced, they are listed, but none as the controller.
+            // While all brokers are fenced, the Metadata response lists them but names no
+            // controller.
             let found = match response.controller_id {
                 ..0 => 0,
                 _ => response.brokers.len(),

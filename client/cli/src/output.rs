@@ -36,15 +36,16 @@ pub(crate) fn is_unprintable(letter: char) -> bool {
         )
 }
 
-/// Escapes unprintable characters, as in `\r` or `\u{202e}`. Group and client names may contain them.
+/// Escapes unprintable characters, as in `\r` or `\u{202e}`. Group and client names may contain
+/// such characters.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     escaped(text, is_unprintable, |letter| {
         letter.escape_default().to_string()
     })
 }
 
-/// Escapes unprintable characters other than line feeds and tabs, as in `\u202e`. JSON keeps its
-/// value, because such characters occur only in its strings.
+/// Escapes unprintable characters other than line feeds and tabs, as in `\u202e`. The escaping does
+/// not change the value of a JSON text, because such characters occur only inside its strings.
 pub(crate) fn visible_json(text: &str) -> Cow<'_, str> {
     let needs_escape = |letter| is_unprintable(letter) && !matches!(letter, '\n' | '\t');
     escaped(text, needs_escape, |letter| {
@@ -71,7 +72,8 @@ fn escaped(
 }
 
 /// Writes a message to stderr, escaping unprintable characters except line breaks. If the message
-/// includes a user-chosen name, pass that through [`visible`] first to escape its line breaks too.
+/// includes a user-chosen name, pass the name through [`visible`] first to escape its line breaks
+/// too.
 pub(crate) fn note(text: &str) {
     let lines: Vec<_> = text.split('\n').map(visible).collect();
     // A failed write to stderr cannot be reported.
@@ -205,7 +207,8 @@ pub(crate) fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
     }
 }
 
-/// Asks for confirmation. Without a terminal, fails and names the `flag` that gives it.
+/// Asks for confirmation. Without a terminal, fails with a message that names the `flag` that
+/// confirms without asking.
 pub(crate) fn confirm_with(prompt: &str, flag: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(format!("{prompt} Add {flag} to continue.")));

@@ -8,7 +8,7 @@ use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
 use crate::failure::Failure;
 
-/// The units of durations, as the web page reads them too.
+/// The units of durations. The web page accepts the same units.
 const UNITS: [(&str, u128); 8] = [
     ("ms", 1),
     ("s", 1_000),
@@ -20,7 +20,8 @@ const UNITS: [(&str, u128); 8] = [
     ("days", 86_400_000),
 ];
 
-/// Parses a time into milliseconds since 1970, and refuses one that cannot be meant.
+/// Parses a time into milliseconds since 1970, and refuses a time that is implausibly early or
+/// late.
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     let text = text.trim();
     let moment = match text.parse() {
@@ -105,7 +106,8 @@ pub(crate) fn length(text: &str) -> Result<u64, String> {
     length.ok_or_else(|| "give 90s, 10m, 2h, 7d or 1 h 30 min".to_owned())
 }
 
-/// Sums numbers with units, which must descend. Fractions of a millisecond are rounded up.
+/// Sums numbers with units. The units must go from largest to smallest. Fractions of a millisecond
+/// are rounded up.
 fn milliseconds(text: &str) -> Option<i64> {
     let text = text.to_ascii_lowercase();
     let (mut rest, mut sum, mut previous) = (text.as_str(), 0_u128, u128::MAX);

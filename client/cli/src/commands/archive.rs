@@ -124,7 +124,7 @@ async fn verify(admin: &Admin, request: &VerifyArchive) -> Result<ArchiveJob, Fa
     wait(admin, VERIFY, job).await
 }
 
-/// Takes a point, and fails unless its copy of `topic` is intact.
+/// Takes a restore point, and fails unless the point's copy of `topic` is intact.
 pub(crate) async fn verify_topic(global: &Global, topic: &str) -> Result<(), Failure> {
     let admin = Admin::new(global)?;
     let point: RestorePoint = admin.post(POINTS).await?;
@@ -141,7 +141,7 @@ pub(crate) async fn verify_topic(global: &Global, topic: &str) -> Result<(), Fai
     }
 }
 
-/// Waits until the replicas have their older records, or one of them cannot get those.
+/// Waits until the replicas have their older records, or until a replica fails to download them.
 async fn await_refills(admin: &Admin) -> Result<(), Failure> {
     let (mut shown, mut failing_polls) = (0, 0);
     loop {

@@ -125,7 +125,8 @@ async fn set_draining(
     Ok(())
 }
 
-/// Returns the disk space that the brokers report. The other columns are worth showing without it.
+/// Returns the disk space that the brokers report. A failure is ignored, because the table's other
+/// columns are still useful.
 async fn disks(admin: &Admin) -> Vec<BrokerDisk> {
     // The empty pattern leaves out the topics' sizes.
     let sizes = admin.get_now::<Sizes>("/sizes?topic=").await;

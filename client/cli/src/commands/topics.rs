@@ -205,7 +205,7 @@ impl Backend {
                 let path = format!("/topics/{}", percent_encoded(name));
                 if require_point {
                     match admin.delete(&format!("{path}?require_point=true")).await {
-                        // Older controllers do not know the parameter.
+                        // Older controllers do not know the parameter `require_point`.
                         Err(failure) if failure.message.starts_with("INVALID_QUERY") => {}
                         result => return result,
                     }

@@ -28,7 +28,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// Returns `None` if the command is for a cluster.
+    /// Opens the archive's store. Returns `None` if the command should ask a cluster instead.
     pub(super) fn open(&self) -> Result<Option<Store>, Failure> {
         let mut config = ArchiveConfig::default();
         if let Some(path) = &self.archive_config {
@@ -53,7 +53,7 @@ impl Location {
     }
 }
 
-/// Returns the points of each quorum that has any, with its prefix.
+/// Returns the prefix and the restore points of each controller quorum that has restore points.
 async fn listed(store: &Store) -> Result<Vec<(String, Vec<PointRef>)>, Failure> {
     let mut quorums = Vec::new();
     for prefix in store.prefixes().await.map_err(failure)? {
@@ -112,7 +112,8 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
     let url = store.url().unwrap_or_default();
     let locations = store.locations(prefix, &backup.image).await;
     for (source, location) in locations.map_err(failure)? {
-        // The point's own objects are not read with the settings for inherited ones.
+        // Add only the other stores, so that the point's own objects are not read with the settings
+        // for inherited objects.
         if source != *prefix && location != url {
             store.add_source(&source, &location);
         }

@@ -19,7 +19,7 @@ use crate::output::{Output, fail_on_closed_pipe, json, note, print_line};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the command waits for a node before printing the reason for the wait.
 const NOTE_DELAY: Duration = Duration::from_secs(10);
-/// How long the command waits for a login on each listener that had one before the restart.
+/// How long the command waits for a login on each listener that had logins before the restart.
 const FIRST_LOGIN_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
@@ -118,7 +118,8 @@ impl Roll {
         self.execute(&before).await?;
         let not_back = |node: &StopCheck| not_back(&before, node);
         self.wait_while(global, id, not_back).await?;
-        // Clients return only with the leaderships, and until then nothing shows whether they can.
+        // Clients reconnect only when the broker leads partitions again. Until then, nothing shows
+        // whether they can log in.
         let deadline =
             Instant::now() + FIRST_LOGIN_WAIT.min(Duration::from_secs(self.wait.into()) / 2);
         let no_login = |node: &StopCheck| {

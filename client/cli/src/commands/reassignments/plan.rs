@@ -1,6 +1,7 @@
 //! Reads the plan file of `kuorum reassignments run --file`.
 //!
-//! Invariant: what a file asks for is done or refused. A field that is not understood is named.
+//! Invariant: nothing that a file asks for is silently ignored. An unknown field is reported by
+//! name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +10,9 @@ use kuorum_protocol::text;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// The titles that `kafka-reassign-partitions` prints above plans, the preferred one first.
-/// `--generate` prints both. `--execute` prints only the second, above the plan for a rollback.
+/// The titles that `kafka-reassign-partitions` prints above plans, in our order of preference.
+/// `--generate` prints both titles. `--execute` prints only the second title, above the plan for a
+/// rollback.
 const TITLES: [&str; 2] = [
     "Proposed partition reassignment configuration",
     "Current partition replica assignment",
@@ -96,7 +98,8 @@ fn parse(text: &str) -> Result<(Document, Option<&'static str>), String> {
     let several = || "it has several plans; keep only the one to run".to_owned();
     let titled = TITLES.into_iter().find_map(|title| {
         let (before, after) = text.split_once(title)?;
-        // The empty lines keep the line numbers in errors right.
+        // Replace the text before the plan with empty lines, so that errors have the right line
+        // numbers.
         Some((title, "\n".repeat(before.matches('\n').count()) + after))
     });
     let (title, json) = match &titled {

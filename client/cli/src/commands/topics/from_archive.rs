@@ -70,7 +70,8 @@ impl FromArchive {
         (request.point, request.replace) = (Some(plan.topic.point), plan.replaces);
         request.dry_run = false;
         if self.keep_existing_as.is_some() {
-            // The controller repeats this only for what is written meanwhile.
+            // Verify the copy now, so that the controller has to verify only the records written in
+            // the meantime.
             note(&format!(
                 "checking the archive's copy of the existing {target}"
             ));

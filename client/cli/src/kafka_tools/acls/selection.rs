@@ -1,7 +1,7 @@
 //! The options of `kafka-acls` that name resources, principals and operations.
 //!
-//! Invariant: a resource has no entries only if no principal was named, because `--remove` then
-//! removes all of its ACLs.
+//! Invariant: a resource has no entries only if no principal was named, because `--remove` takes an
+//! empty list to mean all ACLs of the resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -88,7 +88,8 @@ impl Selection {
                 pattern_type: self.resource_pattern_type,
             }));
         }
-        // Kafka ignores --cluster beside another pattern type. A script must grant no more here.
+        // Kafka ignores `--cluster` unless the pattern type is literal. Do the same, so that a
+        // script grants no more here than on Kafka.
         let is_literal = self.resource_pattern_type == PatternFilter::Literal;
         if self.idempotent || (self.cluster.is_some() && is_literal) {
             patterns.push(Pattern {
