@@ -80,7 +80,8 @@ fn every_mutation_is_caught() {
         (Mutation::IgnoresCommitErrors, all, CommitsLast),
         (Mutation::UsesNewestGeneration, &all[..2], ZombiesFenced),
     ];
-    // Kafka believes every report of owned partitions. Our coordinator would hide some wrong ones.
+    // Kafka's coordinator believes every report of owned partitions. Behave the same here, because
+    // our coordinator would hide some of the client's wrong reports.
     let as_kafka = Some(kuorum_mutations::Mutation::StaleReportsRevoke);
     let mut missed = Vec::new();
     for (mutation, protocols, property) in rows {
