@@ -74,7 +74,7 @@ pub struct ArchiveSource {
 pub enum ArchiveSourceState {
     /// Topics may have records only there.
     Needed,
-    /// They are copied, but no restore point says so yet.
+    /// The source's objects are copied, but no restore point records the copies yet.
     NeededByPoints,
     /// This cluster no longer needs the original objects.
     Unneeded,
@@ -87,7 +87,7 @@ pub struct RestorePoint {
     pub taken_at_ms: i64,
     /// `interval`, `requested`, or `deletion` before a topic's deletion.
     pub reason: String,
-    /// Whether a cluster wrote it that this one was restored from.
+    /// Whether the point was written by an earlier cluster, from which this cluster was restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherited: bool,
 }

@@ -29,13 +29,14 @@ pub struct ClientQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectedClients {
     pub items: Vec<ConnectedClient>,
-    /// The sums by principal and client id over all brokers: first the refused, then the throttled,
-    /// then the busiest. They include the connections that closed in the last 15 minutes.
+    /// The totals for each principal and client id over all brokers. Refused clients come first,
+    /// then throttled clients, then the busiest. The totals include the connections that closed in
+    /// the last 15 minutes.
     #[serde(default)]
     pub totals: Vec<ClientTotal>,
-    /// The number of clients left out. Each broker reports 1,000, beginning with those that are
-    /// refused, throttled or busy. Clients that have left, and that a broker had no room to
-    /// remember, count too.
+    /// The number of clients left out. Each broker reports at most 1,000 clients, beginning with
+    /// the refused, throttled or busy ones. The number includes disconnected clients that a broker
+    /// had no room to remember.
     pub omitted: usize,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
@@ -59,7 +60,7 @@ pub struct ConnectedClient {
     pub connections: usize,
     /// When the oldest connection was opened, in epoch milliseconds.
     pub since_ms: i64,
-    /// `null` if the broker's version does not count it.
+    /// `null` if the broker's version does not count usage.
     #[serde(default)]
     pub usage: Option<ClientUsage>,
 }
@@ -73,14 +74,14 @@ pub struct ClientTotal {
     pub addresses: Vec<String>,
     /// The number of open connections.
     pub connections: usize,
-    /// `null` if no broker's version counts it.
+    /// `null` if no broker's version counts usage.
     pub usage: Option<ClientUsage>,
 }
 
 /// What a client has sent and received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClientUsage {
-    /// Since its connections were opened.
+    /// The counts since the client's connections were opened.
     pub total: ClientCounts,
     /// The rate per minute over the last 15 to 30 seconds.
     pub per_minute: ClientCounts,
@@ -100,7 +101,7 @@ pub struct ClientCounts {
     pub failed_requests: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
-    /// The time for which quotas paused its connections.
+    /// The time for which quotas paused the client's connections.
     pub throttled_ms: u64,
 }
 
@@ -113,7 +114,7 @@ pub struct ClientError {
     pub request: String,
     /// Kafka's name for the error, or `CONNECTION_CLOSED`.
     pub error: String,
-    /// `null` if the error concerns no topic, or the caller may not describe it.
+    /// `null` if the error concerns no topic, or the caller may not describe the topic.
     pub topic: Option<String>,
 }
 
@@ -130,10 +131,10 @@ pub struct ClientRefusal {
     pub request: String,
     /// Kafka's name for the error, or `CONNECTION_CLOSED`.
     pub error: String,
-    /// `null` if the error concerns no topic, or the caller may not describe it.
+    /// `null` if the error concerns no topic, or the caller may not describe the topic.
     pub topic: Option<String>,
-    /// The broker's reason for the last one; `null` if it gave none, or the caller may not describe
-    /// the topic.
+    /// The broker's reason for the last refusal; `null` if the broker gave no reason, or the caller
+    /// may not describe the topic.
     pub message: Option<String>,
 }
 
@@ -177,7 +178,7 @@ impl ClientCounts {
 }
 
 impl ClientUsage {
-    /// The most refusals that are kept of one client.
+    /// The maximum number of refusals that are kept for one client.
     pub const MAX_REFUSALS: usize = 8;
 
     /// Adds the counts and refusals of `other`, and keeps the later error.

@@ -39,7 +39,8 @@ pub struct HealthReason {
     /// Who is at fault: `cluster` or `application`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// The code of the problem that this is a consequence of, which is listed before it.
+    /// The code of the problem that causes this finding. The cause is listed before its
+    /// consequences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caused_by: Option<String>,
 }
@@ -62,7 +63,8 @@ pub struct HealthNote {
     /// Who is at fault: `cluster` or `application`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// The code of the problem that this is a consequence of, which is listed before it.
+    /// The code of the problem that causes this finding. The cause is listed before its
+    /// consequences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caused_by: Option<String>,
 }

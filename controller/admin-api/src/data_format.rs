@@ -1,4 +1,4 @@
-//! The formats in which a user can have keys and values read.
+//! The formats that a user can choose for displaying keys and values.
 
 use std::fmt::{self, Write};
 use std::str::FromStr;
@@ -6,8 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How to read a key or a value. Without one, data is shown as it is stored, or decoded with a
-/// schema that it certainly names.
+/// How to read a key or a value. If no format is given, data is shown as it is stored, or is
+/// decoded if it unambiguously names a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DataFormat {
@@ -20,7 +20,7 @@ pub enum DataFormat {
     /// 16 bytes, or the text that Kafka's `UUIDSerializer` writes.
     Uuid,
     Hex,
-    /// With the schema that the data names, even if it could also be a long or a UUID.
+    /// Decode with the schema that the data names, even if the data could also be a long or a UUID.
     Registry,
 }
 

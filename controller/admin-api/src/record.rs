@@ -170,8 +170,8 @@ pub struct RecordData {
     /// The data, decoded with its schema from the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decoded: Option<DecodedData>,
-    /// The data in the requested format, if that is `text`, `int`, `long` or `uuid`. In lists, up to
-    /// 4,096 bytes of it.
+    /// The data in the requested format, if the format is `text`, `int`, `long` or `uuid`. In
+    /// lists, up to 4,096 bytes of the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub formatted: Option<String>,
     /// Why data that seems to name a schema was not decoded, or is not in the requested format.

@@ -19,7 +19,7 @@ pub struct RecoveryRequest {
     /// Whether to restore from the archive although objects are missing from it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_missing: bool,
-    /// Whether a cluster that is restored from the archive leaves its older records there.
+    /// Whether a cluster that is restored from the archive leaves its older records in the archive.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rehearsal: bool,
     /// The `id` of the plan to carry out. If omitted, the plan is only returned and nothing

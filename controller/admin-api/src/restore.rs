@@ -53,7 +53,8 @@ pub struct LostPartitionsPlan {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct DeleteTopicQuery {
-    /// Whether to keep an archived topic if no restore point can be taken of all its records.
+    /// Whether to refuse to delete an archived topic if no restore point with all its records can
+    /// be taken.
     #[serde(default)]
     pub require_point: bool,
 }

@@ -22,16 +22,16 @@ pub struct ShareProgress {
     pub in_flight: Option<u64>,
     /// The keys whose oldest unfinished record has failed, and must be retried or skipped.
     pub blocked_keys: u64,
-    /// Those of `blocked_keys` whose record workers have released, and that are still retried
-    /// after each backoff.
+    /// How many of `blocked_keys` are blocked by a record that workers have released, and that is
+    /// still retried after each backoff.
     #[serde(default)]
     pub retrying_keys: u64,
-    /// The records whose lock expired while their member was connected. The leader counts them
-    /// until none has expired for five minutes.
+    /// The records whose lock expired while their member was connected. The leader resets the count
+    /// after five minutes without an expired lock.
     #[serde(default)]
     pub expired_locks: u64,
-    /// The records that failed without a dead-letter topic. The leader counts them until none has
-    /// been discarded for 24 hours.
+    /// The records that failed without a dead-letter topic. The leader resets the count after 24
+    /// hours without a discarded record.
     #[serde(default)]
     pub discarded: u64,
     /// The oldest 100 records that block a key.
@@ -59,8 +59,9 @@ pub struct BlockedRecord {
     /// Whether the record is still retried after each backoff.
     #[serde(default)]
     pub retrying: bool,
-    /// The start of the record's key, as text or as `0x` and hexadecimal digits. It is `null` if the
-    /// record has none, it could not be read in time, or the caller lacks READ on the topic.
+    /// The start of the record's key, as text or as `0x` and hexadecimal digits. It is `null` if
+    /// the record has no key, the key could not be read in time, or the caller lacks READ on the
+    /// topic.
     #[serde(default)]
     pub key: Option<String>,
 }

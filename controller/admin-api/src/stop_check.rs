@@ -31,7 +31,8 @@ pub struct StopCheck {
     /// When the controller started, in epoch milliseconds by its own clock; `null` if it did not
     /// respond or does not report the time.
     pub controller_started_at_ms: Option<i64>,
-    /// The broker's listeners with TLS or SASL on which nobody has logged in since it started.
+    /// The broker's listeners with TLS or SASL on which nobody has logged in since the broker
+    /// started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unused_listeners: Vec<String>,
 }
