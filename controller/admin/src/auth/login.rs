@@ -171,7 +171,8 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    // Read the image last, so that it is current if the log's replay finishes between the two.
+    // Read the image last, so that the image is current if the metadata log's replay finishes
+    // between these two reads.
     let remote = remote_users::current(admin);
     let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {

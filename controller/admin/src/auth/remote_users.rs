@@ -1,9 +1,9 @@
-//! SCRAM credentials for a controller whose metadata is missing or old, because it has lost its disk
-//! or has just restarted. It reads them from a member of the quorum, so that it can authenticate the
-//! requests that it forwards.
+//! SCRAM credentials for a controller whose metadata is missing or old, because it has lost its
+//! disk or has just restarted. Such a controller reads the credentials from a member of the quorum,
+//! so that it can authenticate the requests that it forwards.
 //!
 //! Invariant: passwords stay on the controller that received them. The credentials are served only
-//! on the quorum listener, whose metadata feed has them too.
+//! on the quorum listener, whose metadata feed already carries the same credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::http::relay;
 
 /// The path, below `/relay`, at which a controller serves its credentials.
 pub(crate) const PATH: &str = "/credentials";
-/// Anybody can try to log in, so this also limits the requests that strangers can cause.
+/// How long fetched credentials are reused. Anybody can try to log in, so this time also limits the
+/// fetches that strangers can cause.
 const MAX_AGE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -37,12 +38,12 @@ pub(crate) struct UserCredential {
 
 #[derive(Debug, Default)]
 pub(crate) struct RemoteUsers {
-    /// Locked during a fetch, so that concurrent logins share it.
+    /// Locked during a fetch, so that concurrent logins share one fetch.
     fetched_at: tokio::sync::Mutex<Option<Instant>>,
     credentials: Mutex<Option<Arc<[UserCredential]>>>,
 }
 
-/// Fetches the credentials, if this controller needs them and has no recent ones.
+/// Fetches the credentials, if this controller needs them and has not fetched them recently.
 pub(crate) async fn refresh(admin: &Admin) {
     if admin.quorum.has_replayed() || admin.config.admin.security.sasl.is_none() {
         return;
@@ -56,7 +57,8 @@ pub(crate) async fn refresh(admin: &Admin) {
     }
 }
 
-/// Returns what the last fetch gave, unless this controller has replayed its own metadata.
+/// Returns the credentials from the last fetch, or `None` once this controller has replayed its own
+/// metadata.
 pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
     match admin.quorum.has_replayed() {
         true => None,
@@ -64,8 +66,9 @@ pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
     }
 }
 
-/// Whether this controller knows the cluster's users, from either source. Ask before checking a
-/// password, which is slow enough for the metadata to arrive meanwhile.
+/// Whether this controller knows the cluster's users, from its own metadata or from another
+/// controller. Call this before checking a password, because that check is slow enough for the
+/// metadata to arrive meanwhile.
 pub(crate) fn are_known(admin: &Admin) -> bool {
     admin.quorum.has_replayed() || current(admin).is_some()
 }

@@ -1,12 +1,13 @@
 //! Accepts `=.` and `=..` as path segments for the names `.` and `..`.
 //!
-//! Kafka allows these as group ids and user names, but browsers and most HTTP libraries resolve
-//! them, even if they are percent-encoded, and would address another resource.
+//! Kafka allows these names as group ids and user names, but browsers and most HTTP libraries
+//! resolve them as relative path segments, even if they are percent-encoded, and would address
+//! another resource.
 
 use axum::extract::Request;
 use axum::http::Uri;
 
-/// Must run before routing.
+/// Replaces the escaped names in the request's path. This middleware must run before routing.
 pub(crate) async fn unescape(mut request: Request) -> Request {
     if let Some(uri) = unescaped(request.uri()) {
         *request.uri_mut() = uri;

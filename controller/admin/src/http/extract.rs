@@ -56,7 +56,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// A request extension with the largest body of its route, in place of [`BODY_BYTES`].
+/// A request extension with the maximum body size of the request's route, which overrides
+/// [`BODY_BYTES`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimit(pub(crate) usize);
 

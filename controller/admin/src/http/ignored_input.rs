@@ -34,7 +34,8 @@ pub(crate) async fn reject(
     Ok(next.run(Request::from_parts(head, body.into())).await)
 }
 
-/// A body that is not JSON counts if it has the word, because shells often remove the quotes.
+/// Whether the body asks for a dry run. A body that is not valid JSON counts if it mentions the
+/// option, because shells often remove the quotes.
 fn asks_for_dry_run(body: &str) -> bool {
     match serde_json::from_str::<Value>(body) {
         Ok(fields) => !matches!(fields["dry_run"], Value::Null | Value::Bool(false)),
@@ -48,7 +49,8 @@ fn ignored(request: &Request) -> Option<ApiError> {
         request.uri().path(),
         request.uri().query().unwrap_or_default(),
     );
-    // A deletion has no body for its one option. Its handler checks the parameters.
+    // A topic deletion has no body, so its one option is a query parameter. The deletion's handler
+    // checks the parameters.
     let is_topic_deletion = *request.method() == Method::DELETE
         && query.starts_with("require_point=")
         && (path.rsplit_once('/')).is_some_and(|(parent, _)| parent.ends_with("/topics"));

@@ -1,9 +1,9 @@
 //! Forwards admin requests to the active controller.
 //!
 //! Invariant: members of the quorum forward a request at most once, over the quorum listener, and
-//! never redirect it. A controller outside the quorum first passes it to a member.
-//! Without an active controller the response is 503, except for the health and quorum endpoints.
-//! 503 means that nothing was done. If the outcome is unknown, the response is 504.
+//! never redirect it. A controller outside the quorum first passes the request to a member. Without
+//! an active controller the response is 503, except for the health and quorum endpoints. 503 means
+//! that nothing was done. If the outcome is unknown, the response is 504.
 
 use std::io;
 use std::time::Duration;
@@ -127,12 +127,14 @@ pub(crate) async fn to_active(
 struct Hop {
     id: ControllerId,
     address: String,
-    /// If not, it is any member of the quorum, and may forward the request itself.
+    /// Whether this is the active controller. Otherwise it is some member of the quorum, which may
+    /// forward the request again.
     is_active: bool,
 }
 
 async fn next_hop(admin: &Admin, is_relayed: bool) -> Option<Hop> {
-    // No leader talks to a controller that is new or has lost its disk, but a load balancer may.
+    // A controller that is new or has lost its disk hears from no quorum leader, so it does not
+    // know the active controller. A load balancer may still send it requests.
     let knows_quorum = admin.quorum.is_initialised();
     let (id, address) = if knows_quorum {
         let leader = active_id(admin)?;

@@ -64,7 +64,7 @@ pub(crate) async fn list_points(
     let points = listed(&admin, &store).await?.into_iter();
     let key = |point: &PointRef| match store.owns(&point.key) {
         true => format!("{:020}{}", point.id.sequence(), point.id),
-        // A space sorts before every digit.
+        // List inherited points first: a space sorts before every digit.
         false => format!(" {}", point.id),
     };
     let found = page(&query, "restore points", points, key)?;
@@ -129,7 +129,8 @@ pub(crate) async fn verification(
 }
 
 /// Finishes restores: replicas download their older records, and inherited objects are copied into
-/// this cluster's own archive, if it has one. The job is that copy.
+/// this cluster's own archive, if the cluster has an archive. The returned job tracks the copying
+/// of those objects.
 #[utoipa::path(post, operation_id = "copyInherited", tag = "archive",
     path = "/api/v1/archive/copy", responses((status = 200, body = ArchiveJob), (status = 409)))]
 pub(crate) async fn copy(

@@ -75,7 +75,8 @@ fn hide_topics(usage: &mut ClientUsage, is_visible: impl Fn(&str) -> bool) {
         error.topic.take_if(|topic| !is_visible(topic));
     }
     for refusal in &mut usage.refusals {
-        // The message may quote the topic's settings.
+        // Hide the message together with the topic, because the message may quote the topic's
+        // settings.
         if refusal.topic.take_if(|topic| !is_visible(topic)).is_some() {
             refusal.message = None;
         }
@@ -105,7 +106,8 @@ fn totals<'a>(clients: impl Iterator<Item = &'a ClientReport<ClientUsage>>) -> V
     totals
 }
 
-/// Puts the clients first that are still refused, then those that were, then the throttled.
+/// Returns the sort key that puts first the clients that are still being refused, then the clients
+/// that were refused recently, then the throttled clients.
 fn rank(usage: &ClientUsage) -> (bool, bool, bool, u64) {
     (
         usage.is_refused() && usage.per_minute.failed_requests > 0,

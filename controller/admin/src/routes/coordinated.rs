@@ -1,5 +1,5 @@
-//! Requests to the coordinators of groups and transactions. A list is gathered from all of them,
-//! and names the brokers that did not respond.
+//! Requests to the coordinators of groups and transactions. A list is gathered from all
+//! coordinators, and names the brokers that did not respond.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::http::problem::{ApiError, ProblemCode};
 const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Runs `request` with the current metadata, and again while the coordinator moves or loads.
+/// Runs `request` with the current metadata, and retries while the coordinator moves or loads.
 ///
 /// Controllers and brokers apply a change of leader at different times, so after every election
 /// the broker that this controller picks can refuse for a moment.

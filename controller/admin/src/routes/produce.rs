@@ -45,9 +45,10 @@ struct Destination {
     leader: BrokerId,
 }
 
-/// Writes one record with `acks=all`. With `source`, which needs READ on its topic, the record is a
-/// copy of that one's key, value and headers, and by default returns to the partition that it came
-/// from, as a dead letter's headers name it. After a 504 the record may have been written.
+/// Writes one record with `acks=all`. With `source`, which needs READ on its topic, the new record
+/// copies the source record's key, value and headers. By default the copy goes to the partition
+/// that the source record came from, which a dead letter's headers name. After a 504 the record may
+/// have been written.
 #[utoipa::path(post, operation_id = "produceRecord", tag = "records", path = "/api/v1/topics/{topic}/records",
     params(("topic" = String, Path)), request_body = ProduceRecord, responses((status = 200, body = RecordProduced)))]
 pub(crate) async fn produce(

@@ -64,7 +64,8 @@ pub(crate) async fn recover(
     let plan = recovery::plan(&image, &survey, &choices)?;
     let Some(confirmed) = request.confirm else {
         let replicas = restored_replicas(&plan, &image, request.rehearsal);
-        // Free space changes all the time, so this is no part of the plan's id.
+        // Free space changes all the time, so the warnings about space are not part of the plan's
+        // id.
         let mut view = view(plan, &image, false);
         view.warnings.extend(admin.archive.space_warnings(replicas));
         return Ok(Json(view));

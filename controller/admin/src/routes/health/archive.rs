@@ -121,7 +121,7 @@ fn unreported(
     Vec::from_iter(text.map(|text| (ProblemKind::Unchecked, text)))
 }
 
-/// Notes the restored partitions whose replicas lack their older records.
+/// Returns notes about the restored partitions whose replicas lack their older records.
 fn unfinished_restores(image: &MetadataImage, brokers: &HealthReports) -> [Finding; 2] {
     let mut progress = BTreeMap::<_, String>::new();
     for (broker, &(topic_id, index, percent)) in brokers.each(|report| &report.archive.refills) {
@@ -160,7 +160,8 @@ fn unsaved_deletion(admin: &Admin, image: &MetadataImage) -> Finding {
     )
 }
 
-/// A retention below the interval is most likely meant in another unit.
+/// A retention that is shorter than the interval between restore points was most likely given in
+/// the wrong unit.
 fn short_retention(archive: &Archive, image: &MetadataImage) -> Finding {
     let retention = image.archive_retention();
     let is_short = archive.is_enabled() && retention < image.archive_interval();

@@ -1,4 +1,5 @@
-//! Lists every node's clock once any of them disagree. Nobody can tell which is right.
+//! Lists every node's clock as soon as any two clocks disagree, because the controller cannot tell
+//! which clock is right.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use super::Context;
 use super::finding::{Finding, Item};
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
-    // A broker that reports nothing agrees with all controllers.
+    // A broker that reports no skew has a clock that agrees with the clocks of all controllers.
     let unfenced = cx.image.brokers().filter(|broker| !broker.fenced);
     let mut skews = BTreeMap::from_iter(unfenced.map(|broker| (broker.id, ClockSkew::default())));
     let reports = cx.admin.active.broker_reports().into_iter();
@@ -28,7 +29,8 @@ fn clocks(skews: &BTreeMap<BrokerId, ClockSkew>, active: ControllerId) -> Vec<It
     if skews.values().all(|skew| *skew == ClockSkew::default()) {
         return Vec::new();
     }
-    // Each broker counts from its own time. The active controller's clock makes them comparable.
+    // Each broker reports skews relative to its own time. Measuring from the active controller's
+    // clock makes the reports comparable.
     let base = |skew: &ClockSkew| {
         let found = skew.controllers.iter().find(|(id, _)| *id == active);
         found.map_or(0, |(_, seconds)| *seconds)

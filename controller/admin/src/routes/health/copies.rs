@@ -1,4 +1,5 @@
-//! Notes how much each broker has left to copy from leaders, and about how long that takes.
+//! Reports how much each broker has left to copy from leaders, and about how long the copying will
+//! take.
 
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::health::CopyReport;
@@ -14,7 +15,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(HealthCode::ReplicasCopying, items)]
 }
 
-/// Returns `None` for a remainder that one fetch will bring.
+/// Describes what is left to copy. Returns `None` if so little is left that one fetch will bring
+/// it.
 fn describe(report: &CopyReport) -> Option<String> {
     let size = match report.remaining_bytes / MIB {
         0 => return None,

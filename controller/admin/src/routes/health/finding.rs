@@ -153,19 +153,22 @@ impl Finding {
         }
     }
 
-    /// Replaces the general meaning with a specific one, which every caller sees.
+    /// Replaces the code's general meaning with a specific text. The text is shown to every caller,
+    /// whatever the caller's permissions.
     pub(super) fn meaning(mut self, meaning: impl Into<String>) -> Self {
         self.meaning = meaning.into();
         self
     }
 
-    /// Replaces the general remedy with a specific one, which every caller sees.
+    /// Replaces the code's general remedy with a specific text. The text is shown to every caller,
+    /// whatever the caller's permissions.
     pub(super) fn remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = remedy.into();
         self
     }
 
-    /// Ends the remedy with text built from the caller's sample, which may be empty.
+    /// Appends text to the remedy. `advise` builds the text from the sample of items that the
+    /// caller may see, which may be empty.
     pub(super) fn advise(
         mut self,
         advise: impl Fn(&[Item]) -> String + Send + Sync + 'static,
@@ -174,7 +177,7 @@ impl Finding {
         self
     }
 
-    /// Makes this a note without an alert, for a case that harms nobody yet.
+    /// Turns this finding into a note that raises no alert, for a case that harms nobody yet.
     pub(super) fn informational(mut self) -> Self {
         self.severity = Severity::Info;
         self
@@ -194,8 +197,9 @@ impl Finding {
             .collect()
     }
 
-    /// Returns the root cause among the `earlier` findings. If this one names nodes, those findings
-    /// must account for all of them, so that a second fault is not hidden beneath the first.
+    /// Returns the root cause among the `earlier` findings. If this finding names nodes, the
+    /// earlier findings must account for all of those nodes, so that a second fault is not hidden
+    /// beneath the first.
     fn root_cause(&self, earlier: &[Self]) -> Option<HealthCode> {
         let (nodes, possible) = (self.nodes(), self.code.definition().causes);
         let causes = earlier.iter().filter(|cause| {
@@ -212,8 +216,8 @@ impl Finding {
     }
 }
 
-/// Drops the empty findings, and lists the others by the table's order, each cause followed by its
-/// consequences.
+/// Drops the empty findings, and sorts the rest in the order of the table of health codes, with
+/// each cause followed by its consequences.
 pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(findings.into_iter().filter(|finding| finding.count > 0));
     findings.sort_by_key(|finding| finding.code);
@@ -221,7 +225,8 @@ pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Findin
         let cause = findings[index].root_cause(&findings[..index]);
         findings[index].caused_by = cause;
         if findings[index].severity.is_problem() {
-            // A note that explains a problem is listed among the problems, above it.
+            // A note that explains a problem is listed among the problems, above the problem that
+            // it explains.
             let notes = findings
                 .iter_mut()
                 .filter(|it| it.severity == Severity::Notice);

@@ -14,7 +14,7 @@ use super::finding::{Finding, arrange};
 use super::{examine, voters};
 use crate::Admin;
 
-/// How long scrapes share one report, so that their number does not add to the brokers' work.
+/// How long scrapes share one report, so that frequent scrapes do not add to the brokers' work.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The findings of the last scrape. Clones share them.
@@ -34,8 +34,8 @@ struct Count {
 }
 
 impl HealthGauge {
-    /// Returns a count for every code on the active controller. Another one knows only whether the
-    /// quorum excludes it.
+    /// On the active controller, returns a count for every health code. A standby controller knows
+    /// only whether it is cut off from the quorum.
     pub(crate) async fn read(&self, admin: &Admin) -> Counts {
         if !admin.active.may_decide() {
             if admin.quorum.status().leader.is_some() {
@@ -56,7 +56,7 @@ impl HealthGauge {
 }
 
 impl Counts {
-    /// Counts the findings, and adds a zero for each of `codes` that has none.
+    /// Counts the findings, and adds a zero for each of `codes` that has no finding.
     fn of(findings: Vec<Finding>, codes: &[HealthCode]) -> Self {
         let mut counts = Vec::from_iter(arrange(findings).into_iter().map(|finding| Count {
             code: finding.code,

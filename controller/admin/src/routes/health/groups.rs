@@ -1,4 +1,4 @@
-//! Reports what coordinators note about their groups.
+//! Reports the problems that group coordinators have found in their groups.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 pub(super) fn findings<'a>(notes: impl Iterator<Item = &'a GroupNote>) -> Vec<Finding> {
-    // Two coordinators may report a group while it moves.
+    // Remove duplicates, because two coordinators may report a group while the group moves between
+    // them.
     let notes = BTreeMap::from_iter(notes.map(|it| ((&it.code, &it.group, &it.topic), &it.detail)));
     let mut found = BTreeMap::<HealthCode, Vec<Item>>::new();
     for ((code, group, topic), detail) in notes {

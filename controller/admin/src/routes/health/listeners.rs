@@ -9,7 +9,7 @@ use kuorum_protocol::BrokerId;
 use super::Context;
 use super::finding::{Finding, Item};
 
-/// Fewer refusals may be one person's typing errors.
+/// Fewer refused logins than this may be just one person's typing errors.
 const MIN_REFUSALS: u64 = 5;
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
@@ -27,7 +27,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     problems.chain([finding(&listeners)]).collect()
 }
 
-/// Whether `listener`, which is one of `all` in the cluster, refuses clients that should get in.
+/// Whether `listener` refuses clients that should be able to log in. `all` has the listeners of all
+/// brokers, including this listener.
 pub(crate) fn locks_clients_out(
     listener: &ListenerReport,
     all: &[(BrokerId, ListenerReport)],
@@ -35,7 +36,8 @@ pub(crate) fn locks_clients_out(
     login_problem(listener, all).is_some_and(|(code, _)| code != HealthCode::LoginsRefused)
 }
 
-/// Returns why clients cannot log in to `listener`, which is one of `all` in the cluster.
+/// Returns why clients cannot log in to `listener`. `all` has the listeners of all brokers,
+/// including this listener.
 fn login_problem(
     listener: &ListenerReport,
     all: &[(BrokerId, ListenerReport)],
@@ -47,7 +49,8 @@ fn login_problem(
     if listener.logins != Some(0) {
         return None;
     }
-    // A store may hold the clients' own certificates instead of their issuer.
+    // A trust store may hold the clients' own certificates instead of their issuer's, so a missing
+    // issuer is not always a fault.
     let works_without_issuer = |(_, other): &(BrokerId, ListenerReport)| {
         other.name == listener.name && other.lacks_issuer && other.logins > Some(0)
     };
@@ -59,7 +62,7 @@ fn login_problem(
     if refused < MIN_REFUSALS {
         return None;
     }
-    // An older broker does not say whom it refuses, so nothing shows that it is at fault.
+    // An older broker does not say whom it refuses, so nothing shows that the broker is at fault.
     let refusals = (listener.recent_logins.as_ref()).map_or(&[][..], |recent| &recent.refusals);
     let is_at_fault = all.iter().any(|(_, other)| {
         other.name == listener.name && other.logins != Some(0) && would_accept(other, refusals)
@@ -71,12 +74,14 @@ fn login_problem(
     Some((code, format!("{refused} refused")))
 }
 
-/// Whether a listener that has let clients in seems to accept some that another has refused.
+/// Whether `listener`, which has had successful logins, would probably accept some of the clients
+/// in another listener's `refusals`.
 fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
     let (outdated, others): (Vec<_>, Vec<_>) =
         (refusals.iter()).partition(|refusal| refusal.kind == RefusalKind::Outdated);
     let Some(recent) = &listener.recent_logins else {
-        // An older broker gives only counts. If it refuses somebody too, that may be the same client.
+        // An older broker reports only counts. If that broker refuses a client too, it may be the
+        // same client, so one refused client proves nothing.
         return clients(others.into_iter()) > usize::from(listener.refused_logins > 0);
     };
     let is_accepted = |refusal: &&LoginRefusal| {
@@ -122,7 +127,8 @@ mod tests {
             Some(HealthCode::TrustStoreUnusable),
             Some(HealthCode::LoginsRefused),
         );
-        // The listener's report, the same listener's on another broker, and the problem.
+        // Columns: the listener's report, the report of the same listener on another broker, and
+        // the expected problem.
         let rows = [
             (r#"{"logins": 0, "refused_logins": 4}"#, "{}", None),
             (r#"{"logins": 0, "refused_logins": 5}"#, "{}", logins),
@@ -151,8 +157,9 @@ mod tests {
         }
     }
 
-    /// A letter is a user who logged in. A refusal is its kind (`!` outdated, `-` user, `?` unnamed),
-    /// its client's letter and its reason's digit. `old` drops what older brokers do not report.
+    /// Builds a report from words. A single letter is a user who logged in. A refusal is written as
+    /// its kind (`!` outdated, `-` user, `?` unnamed), a letter for the client and a digit for the
+    /// reason. The word `old` drops the fields that older brokers do not report.
     fn listener(text: &str) -> ListenerReport {
         let mut recent = RecentLogins::default();
         for word in text.split_whitespace().filter(|word| *word != "old") {

@@ -159,7 +159,8 @@ struct LeaderlessState {
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     last_known: Vec<BrokerId>,
-    /// The log directory without which the broker of a sole replica has started.
+    /// The log directory that holds the partition's only replica, if the broker has started without
+    /// that directory.
     awaited: Option<DirectoryId>,
     /// The replica that an unclean election would choose, and whether that replica started with an
     /// empty log and has not caught up since.

@@ -2,8 +2,8 @@
 //!
 //! Each problem has an exact count of the affected resources, but lists only a few as examples.
 //! Deliberate settings produce notes, which do not make the cluster unhealthy. If a standby
-//! controller cannot forward the request to the active one, it responds itself and reports that as
-//! a problem.
+//! controller cannot forward the request to the active one, the standby responds itself and reports
+//! the failure to forward as a problem.
 //!
 //! To add a check, declare its code in `kuorum_metadata::health`, write a module that returns
 //! [`Finding`]s, and list it in [`CHECKS`].
@@ -105,8 +105,8 @@ pub(crate) async fn get(
 async fn examine(admin: &Admin) -> Vec<Finding> {
     let was_active = admin.active.may_decide();
     let findings = Box::pin(run_checks(admin)).await;
-    // The checks used the image from before this controller's election, which after a restart may
-    // even be empty.
+    // This controller became active during the checks, so run them again. They used the image from
+    // before the election, which after a restart may even be empty.
     if !was_active && admin.active.may_decide() {
         unconfirmed_brokers::wait_for_contact(admin).await;
         return Box::pin(run_checks(admin)).await;

@@ -1,4 +1,5 @@
-//! Reports the running brokers whose reports are missing or incomplete. No other check does.
+//! Reports the running brokers whose reports are missing or incomplete. No other check reports such
+//! brokers.
 
 use kuorum_controller_core::broker_client::HealthReports;
 use kuorum_metadata::health::HealthCode;
@@ -21,7 +22,8 @@ pub(super) fn finding(brokers: &HealthReports) -> Finding {
             without_groups.push(Item::broker(*id).detail("(missing: groups)"));
         }
     }
-    // Consumer groups only have notes, and unknown share groups have a code of their own.
+    // A missing group report alone is only a note: findings about consumer groups are themselves
+    // only notes, and share groups in an unknown state have their own health code.
     match items.is_empty() {
         true => Finding::new(HealthCode::BrokersNotInspected, without_groups).informational(),
         false => Finding::new(
@@ -41,8 +43,8 @@ mod tests {
 
     #[test]
     fn a_missing_report_is_never_healthy() {
-        // The silent brokers, broker 1's unfinished parts, whether it has examined its groups, and
-        // the numbers of problems and notes.
+        // Columns: the silent brokers, the unfinished parts of broker 1's report, whether broker 1
+        // has examined its groups, and the expected numbers of problems and notes.
         let rows: [(&[i32], &[&str], bool, _); 4] = [
             (&[], &[], true, (0, 0)),
             (&[2], &[], true, (1, 0)),

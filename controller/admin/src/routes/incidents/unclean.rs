@@ -113,7 +113,8 @@ fn add_loss(election: &mut UncleanElection, event: &Event) {
             election.lost_records = election.lost_end_offset.map(|end| end - diverged);
         }
         EventKind::SalvageSetAside { item, .. } if !election.salvage.contains(item) => {
-            // An item of a later epoch comes from a clean election.
+            // A salvage item from a later leader epoch belongs to a clean election, not to this
+            // unclean election.
             let is_later = |id: ItemId| id.unclean_epoch.0 > election.leader_epoch;
             if !item.parse().is_ok_and(is_later) {
                 election.salvage.push(item.clone());

@@ -1,16 +1,17 @@
 //! Finds the partition that a resent record came from.
 //!
-//! Its producer may not have used Java's partitioner. In another partition, the record would be out
-//! of its key's order, and a consumer that compares offsets could drop it.
+//! The record's producer may not have used Java's partitioner, so the key does not determine the
+//! partition. In another partition, the record would be out of order with the other records of its
+//! key, and a consumer that compares offsets could drop it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kuorum_admin_api::TopicRecord;
 use kuorum_protocol::PartitionIndex;
 
-/// How the names of dead letters' headers begin, before `topic` and `partition`, and whether the
-/// partition is a binary int. They are those of Spring's retry topics, Spring, Kafka Connect, share
-/// groups and the Rust client.
+/// The prefixes of the `topic` and `partition` headers of a dead letter, each with whether the
+/// partition is a binary int. In order, the prefixes belong to Spring's retry topics, Spring, Kafka
+/// Connect, share groups and the Rust client.
 const HEADERS: [(&str, bool); 5] = [
     ("kafka_original-", true),
     ("kafka_dlt-original-", true),
@@ -19,7 +20,8 @@ const HEADERS: [(&str, bool); 5] = [
     ("__kuorum.errors.", false),
 ];
 
-/// Returns the partition of `target` in which `record`, now in the topic `source`, once was.
+/// Returns the partition of the topic `target` that `record` originally came from. The record is
+/// now in the topic `source`.
 pub(super) fn partition_in(
     target: &str,
     source: &str,
