@@ -128,7 +128,8 @@ pub fn frames(
                         yield Ok(Bytes::from(text));
                     }
                     if has_more {
-                        // A fast reader of a long history never makes this task wait.
+                        // Yield to the runtime, because a fast reader of a long history would never
+                        // make this task wait.
                         tokio::task::yield_now().await;
                         continue;
                     }

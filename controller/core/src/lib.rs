@@ -1,8 +1,8 @@
-//! The controller below its admin API: the Raft quorum that replicates the metadata log, the active
-//! controller, its background work and the routes that other nodes call.
+//! The controller without its admin API: the Raft quorum that replicates the metadata log, the
+//! active controller, its background work and the routes that other nodes call.
 //!
-//! The decision logic is in `kuorum_rules` and does no I/O. This crate connects it to the clock,
-//! disk and network.
+//! The decision logic is in `kuorum_rules` and does no I/O. This crate connects that logic to the
+//! clock, disk and network.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

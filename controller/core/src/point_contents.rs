@@ -147,7 +147,8 @@ impl Survey {
         if let Some(head) = manifest_of(partition)
             && let Some(manifest) = self.found(topic, self.store.manifest(head).await)?
         {
-            // A partition's chunks are in one directory for each cluster that has written some.
+            // A partition's chunks are spread over directories, one for each cluster that has
+            // written chunks of the partition.
             let mut listings = BTreeMap::new();
             let mut walk = manifest.walk(&self.store);
             while let Some(entry) = walk.next().await {

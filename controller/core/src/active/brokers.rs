@@ -65,7 +65,8 @@ impl Active {
             .await?;
         let mut reply = decided.response;
         if let Some(hold) = &mut reply.hold {
-            // The offsets of pending entries were only predicted, and all are applied by now.
+            // Use the real metadata offset. While the heartbeat was decided, the offsets of pending
+            // log entries were only predicted, and those entries are all applied by now.
             hold.metadata_offset = self.inner.quorum.image().offset();
         }
         Ok(reply)

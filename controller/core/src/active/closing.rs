@@ -93,9 +93,9 @@ impl Active {
         deleted.map(|it| it.topic_id).collect()
     }
 
-    /// Runs `delete` after the last point of `topics`, and passes it why that has failed. As in
-    /// Kafka, the deletion continues if its request times out. Otherwise a client with a short
-    /// timeout could never delete a topic.
+    /// Takes a final restore point of `topics`, and then runs `delete`, passing the error if the
+    /// point failed. As in Kafka, the deletion continues if its request times out. Otherwise a
+    /// client with a short timeout could never delete a topic.
     pub(super) async fn after_last_point<R: Send + 'static>(
         &self,
         topics: Vec<TopicId>,

@@ -228,8 +228,9 @@ impl Active {
         reply.await.unwrap_or_else(|| Err(self.not_controller()))
     }
 
-    /// Records the refusal, because a broker repeats its request sooner than a point can fail, and
-    /// no repetition may delete the topics afterwards.
+    /// Refuses a deletion whose final restore point has failed, and records the refusal. A broker
+    /// retries its request in less time than a point takes to fail, and no such retry may delete
+    /// the topics afterwards.
     async fn refuse_deletion(
         &self,
         request: &DeleteTopics,

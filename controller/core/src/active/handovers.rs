@@ -1,5 +1,5 @@
-//! Lets commands wait for the successors of the leaders that they replace, and tells brokers of new
-//! holds. The rules are in [`kuorum_rules::handovers`].
+//! Makes a command that replaces leaders wait until the successors have caught up, and tells
+//! brokers when to hold (delay) `acks=1` writes. The rules are in [`kuorum_rules::handovers`].
 
 use kuorum_metadata::command::Command;
 use kuorum_protocol::BrokerId;
@@ -10,8 +10,8 @@ use super::Active;
 use super::state::ActiveState;
 
 impl Active {
-    /// Asks the leaders that `command` would replace to hold, and waits until their successors have
-    /// arrived or [`ELECTION_WAIT`] has passed.
+    /// Asks the leaders that `command` would replace to hold `acks=1` writes, and waits until their
+    /// successors have caught up or [`ELECTION_WAIT`] has passed.
     pub(super) async fn await_successors(&self, command: &Command) -> Option<PendingCommand> {
         let mut reports = self.inner.successors_reported.subscribe();
         let mut pending = None;
@@ -40,7 +40,8 @@ impl Active {
         self.inner.prompts.subscribe()
     }
 
-    /// Acts on what a decision has changed about the holds.
+    /// After a decision, prompts the brokers that have a new hold for a heartbeat, and logs the
+    /// automatic preferred elections that were postponed.
     pub(super) fn announce_holds(&self, state: &mut ActiveState) {
         let holds = state.heartbeats.holds_mut();
         for broker in holds.take_prompts() {

@@ -17,7 +17,7 @@ pub struct UnreachableListener {
 }
 
 impl UnreachableListener {
-    /// Whether both are failures of one listener of one process.
+    /// Whether `self` and `other` describe the same listener of the same broker process.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         (self.broker, self.epoch, &self.name) == (other.broker, other.epoch, &other.name)
     }
@@ -28,7 +28,8 @@ impl Active {
         self.with_state(|state, _| state.unreachable_listeners = listeners);
     }
 
-    /// Returns those of brokers that are still active in `image`. Empty on a standby.
+    /// Returns the unreachable listeners of the brokers that are still active in `image`. Empty on
+    /// a standby controller.
     pub fn unreachable_listeners(&self, image: &MetadataImage) -> Vec<UnreachableListener> {
         let mut listeners = Vec::new();
         self.with_state(|state, _| listeners.clone_from(&state.unreachable_listeners));

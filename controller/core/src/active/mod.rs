@@ -65,8 +65,8 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 /// SCRAM users to write, activation is retried until every voter has reported that it supports
 /// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
-/// How many prompts a session stream may lag behind. One that misses some prompts its broker
-/// anyway.
+/// The capacity of the broadcast channel for heartbeat prompts. A session stream that lags further
+/// behind misses prompts, and then prompts its broker in case a missed prompt was for that broker.
 const MAX_PROMPTS: usize = 256;
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's

@@ -1,4 +1,5 @@
-//! The replicas that must be read before a reassignment drops all others.
+//! The replicas that must be checked for damage before a reassignment drops all other replicas of
+//! their partitions.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use kuorum_rules::reductions::{Replica, to_check};
 use super::Active;
 
 impl Active {
-    /// Notes which replicas were read without damage, and returns all that need it. Empty on a standby.
+    /// Records which replicas were read and had no damage, and returns all replicas that need this
+    /// check. Empty on a standby controller.
     pub(crate) fn exchange_checked(&self, checked: &BTreeSet<Replica>) -> BTreeSet<Replica> {
         let mut wanted = BTreeSet::new();
         self.with_state(|state, _| {

@@ -2,8 +2,9 @@
 //! objects that are lost.
 //!
 //! Invariant: an object is deleted only after a day without a reference. The day is counted in
-//! passes, which the monotonic clock keeps apart, so no wall clock can shorten it. A pass counts
-//! only if it began with confirmed metadata and could read every manifest and point.
+//! garbage collection passes, which are spaced by the monotonic clock, so a jump of the wall clock
+//! cannot shorten the day. A pass counts only if it began with confirmed metadata and could read
+//! every manifest and point.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -92,7 +93,8 @@ impl Archive {
         };
         let result: Result<u64, Problem> = steps.await;
         problems.extend(result.clone().err());
-        // A lost manifest ends the pass, but then passes continue until that damage is cleared.
+        // A lost manifest ends the pass early. `moved_from` can still be cleared, because the
+        // recorded damage makes the passes repeat until the damage is gone.
         if result.is_ok() || problems.iter().any(|problem| problem.object.is_some()) {
             self.status.lock().moved_from = None;
         }
@@ -134,7 +136,8 @@ async fn mark(
     for point in &points {
         unreferenced.remove(&hash(&point.key));
     }
-    // Copies of a source's points are older than this cluster's first, and expire with it.
+    // The restore points that were copied from a source cluster are older than this cluster's first
+    // point, so they are kept only as long as that first point.
     let has_first = points.first().is_none_or(|point| point.id.sequence() == 1);
     let mut foreign = dependants(store, prefix, image).await?;
     for source in inherited::copied(image, prefix)
@@ -182,7 +185,7 @@ async fn mark(
 }
 
 /// Returns the newest point of each cluster at this URL that was restored from this one, and has
-/// not copied its objects.
+/// not yet copied the objects that it inherited.
 async fn dependants(
     store: &Store,
     prefix: &str,
@@ -214,7 +217,8 @@ async fn sweep(
     check_active: &(dyn Fn() -> Result<(), Problem> + Sync),
 ) -> Result<(), Problem> {
     store.put(&Counts::key(prefix), counts.encode()).await?;
-    // The points go first, so that an interrupted sweep leaves none without its objects.
+    // Delete the restore points first, so that an interrupted deletion leaves no point without its
+    // objects.
     let points = store.list(&format!("{prefix}/points"));
     delete_expired(store, points, counts, check_active).await?;
     delete_expired(store, store.list(prefix), counts, check_active).await

@@ -67,7 +67,8 @@ impl Archive {
         let own_points = thinning::retained(&store.points(prefix).await?, &image);
         let needed = references::all(store, Some(&image), own_points, &is_inherited);
         copy_objects(store, prefix, needed, &|copied| count(job, copied)).await?;
-        // The sources' points are read from the new URL too, so they would vanish without copies.
+        // Copy the source clusters' restore points too. They will also be read from the new URL, so
+        // they would vanish if they were not copied.
         let (already, mut points) = (copied(&image, prefix), Vec::new());
         for source in sources
             .keys()

@@ -20,13 +20,14 @@ pub(super) struct Notes {
     pub(super) damage: BTreeMap<String, String>,
     #[serde(default)]
     verified: Option<(String, ArchiveVerified)>,
-    /// Where the objects were last looked for. A copy of the archive has its original's location.
+    /// The location at which the objects were last checked. In a copy of the archive, this field
+    /// still names the original's location.
     #[serde(default)]
     location: Option<String>,
 }
 
 impl Archive {
-    /// Returns the stored notes, or empty ones if they are lost.
+    /// Returns the stored notes, or empty notes if the stored object is lost.
     pub(super) async fn read_notes(&self) -> Result<Notes, ArchiveError> {
         let opened = match self.store().get_unchecked(&self.notes_key()).await {
             Err(error) if error.is_loss() => None,
@@ -45,7 +46,7 @@ impl Archive {
         status.moved_from = former.filter(|former| *former != self.location());
         status.since_collection_ms += notes.since_collection_ms;
         status.damage.extend(notes.damage);
-        // A verification of the original says nothing about its copy.
+        // A verification of the original archive says nothing about a copy at a new location.
         let verified = notes.verified.filter(|_| status.moved_from.is_none());
         status.verified = status.verified.take().or(verified);
         Ok(())

@@ -45,7 +45,8 @@ const MAX_REUSED_AGE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, Default)]
 pub struct PointStatus {
     pub newest: Option<PointId>,
-    /// Whether the points of earlier controllers were listed, and are all of this history.
+    /// Whether the restore points of earlier active controllers have been listed, and none of them
+    /// is newer than this cluster's metadata.
     pub(super) is_listed: bool,
     /// The age of the newest point.
     pub age: Option<Duration>,
@@ -256,7 +257,8 @@ impl Task<'_> {
         Ok(point)
     }
 
-    /// Reports the newest point of earlier controllers. Fails if this cluster never took it.
+    /// Records the newest restore point of earlier active controllers in the status. Fails if that
+    /// point is newer than this cluster's metadata.
     async fn find_newest(&self, store: &Store) -> Result<(), String> {
         let prefix = store.prefix().ok_or("the quorum has no id yet")?;
         let points = store

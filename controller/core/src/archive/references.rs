@@ -80,8 +80,9 @@ impl Roots {
     }
 }
 
-/// Yields each object once that `image` or one of `points` needs. Yields an error for a point or
-/// manifest that cannot be read, because what it refers to is then unknown, and goes on.
+/// Yields, once each, the objects that `image` or one of `points` needs. Yields an error for a
+/// point or manifest that cannot be read, because the objects that it refers to are then unknown.
+/// The stream continues after such an error.
 ///
 /// A tail whose key passes `wants_ranges` is yielded once for each needed range.
 pub(super) fn all<'a>(
@@ -135,7 +136,7 @@ pub(super) fn all<'a>(
             roots = Roots::default();
             match store.point(&point).await {
                 Ok(point) => roots = Roots::of_point(point),
-                // It was thinned out since the listing.
+                // Thinning has deleted the restore point since it was listed.
                 Err(error) if error.kind == ErrorKind::Missing => {}
                 Err(error) => yield Err(error),
             }
@@ -143,8 +144,8 @@ pub(super) fn all<'a>(
     })
 }
 
-/// Like [`all`], for other clusters' points. Their damage is not this cluster's to repair, so it
-/// skips what cannot be read.
+/// Like [`all`], for other clusters' points. Objects that cannot be read are skipped, because this
+/// cluster is not responsible for repairing those points.
 pub(super) fn foreign<'a>(
     store: &'a Store,
     points: Vec<PointRef>,

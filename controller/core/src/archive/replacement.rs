@@ -1,7 +1,7 @@
 //! Recognizes a store that lacks what this cluster has archived, such as an incomplete copy.
 //!
-//! Invariant: a new URL is accepted only once it has every manifest and chunk that the metadata
-//! refers to. Nothing is uploaded before, so the former URL can still be set again.
+//! Invariant: a new URL is accepted only once the store there has every manifest and chunk that the
+//! metadata refers to. Nothing is uploaded until then, so the former URL can still be set again.
 
 use std::collections::HashMap;
 
@@ -25,7 +25,7 @@ pub(super) struct ReplacementCheck {
 }
 
 impl ReplacementCheck {
-    /// Returns a problem if the store lacks objects, and fails if it cannot be read.
+    /// Returns a problem if the store lacks objects, and fails if the store cannot be read.
     pub(super) async fn run(
         &mut self,
         archive: &Archive,
@@ -54,7 +54,8 @@ impl ReplacementCheck {
         store: &Store,
         image: &MetadataImage,
     ) -> Result<(), ArchiveError> {
-        // Listing a large store takes minutes, so it is not repeated while nothing has changed.
+        // Listing a large store takes minutes, so the listing is not repeated while nothing has
+        // changed.
         if let Some((chunk, offset)) = &self.missing
             && *offset == image.offset()
         {
@@ -63,7 +64,8 @@ impl ReplacementCheck {
         let listed = store.list(&archive.prefix());
         let listed = listed.map_ok(|object| (hash(&object.key), object.size));
         let sizes: HashMap<_, _> = listed.try_collect().await?;
-        // What was lost before the move cannot be copied.
+        // Objects that were lost before the move cannot have been copied, so they do not count as
+        // missing.
         let lost = archive.read_notes().await?.damage;
         let own = format!(
             "{}/{}/",

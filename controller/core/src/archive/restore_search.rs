@@ -128,7 +128,8 @@ impl Archive {
         own.into_iter().chain(inherited).collect()
     }
 
-    /// Returns the inherited points, and then this cluster's own, each oldest first.
+    /// Returns the inherited restore points, and then this cluster's own points. Each list is
+    /// ordered oldest first.
     pub async fn all_points(&self, store: &Store) -> Result<Vec<PointRef>, ArchiveError> {
         let mut points = Vec::new();
         for prefix in self.prefixes(store).iter().rev() {

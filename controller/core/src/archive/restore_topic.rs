@@ -121,7 +121,8 @@ impl Archive {
         Ok((restored, replaces))
     }
 
-    /// Brings back the partitions that every replica has lost, or plans that.
+    /// Brings back the partitions that every replica has lost, or only plans the restore in a dry
+    /// run.
     ///
     /// # Errors
     /// If there is no such point, objects are missing, or the archive cannot be read.
@@ -175,7 +176,8 @@ impl Archive {
         if !(request.allow_missing || request.dry_run) {
             check_complete(&topic)?;
         }
-        // An earlier cluster's points also end with topics that nobody has deleted.
+        // Do not look for gaps if the request names a point of an earlier cluster. That cluster's
+        // points end when the cluster ends, even for topics that nobody has deleted.
         let is_named_source = request.point.is_some() && !store.owns(&chosen.point.key);
         if existing != Some(chosen.topic_id) && !is_named_source {
             // The point may be that of an abandoned deletion, after which the writes went on.
@@ -323,7 +325,8 @@ impl Archive {
         let read = timeout_at(deadline, async {
             let listed = self.find_point(&store, &id.to_string()).await?;
             let read = read_topic(&store, &listed, existing.id).await?;
-            // The replicas are deleted, so the copy must be known to be intact.
+            // The restore deletes the existing topic's replicas, so the archive's copy of that
+            // topic must be known to be intact.
             Result::Ok((read, self.verify_topic(&listed, existing.id).await?))
         });
         let too_slow = "its copy in the archive could not be read in time. Run `kuorum archive \

@@ -1,7 +1,7 @@
 //! Measures the total size of this cluster's objects, by listing them after a restore point.
 //!
-//! Invariant: this costs one request for each point on average. A listing that took several
-//! requests is repeated only after as many points.
+//! Invariant: measuring costs one request for each restore point on average. A listing that took N
+//! requests is repeated only after N more points.
 
 use futures_util::TryStreamExt;
 use kuorum_admin_api::ArchiveSize;
@@ -29,7 +29,7 @@ pub(super) async fn run(archive: &Archive) {
                     size.objects += 1;
                 }
                 Ok(None) => break true,
-                // The store check reports a store that fails.
+                // Ignore the error here, because the store check reports a failing store.
                 Err(_) => break false,
             }
         };

@@ -1,4 +1,5 @@
-//! Tracks which archives of earlier clusters this one still needs, and whether it can read them.
+//! Tracks which archives of earlier clusters this cluster still needs (its sources), and whether
+//! those archives can be read.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,8 +46,8 @@ impl Archive {
         sources.into_iter().map(source).collect()
     }
 
-    /// Copies the inherited objects after a restore, except a rehearsal, and reports sources that
-    /// cannot be read. Runs until the future is dropped.
+    /// Copies the inherited objects after a restore that is not a rehearsal, and reports sources
+    /// that cannot be read. Runs until the future is dropped.
     pub(super) async fn watch_sources(&self) {
         let mut check_at = self.clock.now().monotonic;
         let (mut problems, mut seen_point) = (Vec::new(), None);
@@ -54,7 +55,8 @@ impl Archive {
             let (image, now) = (self.quorum.image(), self.clock.now().monotonic);
             let mut needed = self.sources(&image);
             let newest = self.point_status().newest;
-            // The task that takes the points reports a store that fails.
+            // Errors are ignored here, because the task that takes restore points reports a failing
+            // store.
             if newest != seen_point
                 && (needed.iter()).any(|source| source.state == ArchiveSourceState::NeededByPoints)
                 && self.find_unneeded_sources().await.is_ok()
@@ -114,8 +116,8 @@ impl Archive {
         problems
     }
 
-    /// A restore looks up the copies in the newest point, so a source is needed until that point
-    /// records them.
+    /// A restore finds the copied objects through the newest restore point, so a source archive is
+    /// still needed until that point records the copies.
     async fn find_unneeded_sources(&self) -> Result<(), ArchiveError> {
         let (store, prefix) = (self.store(), self.prefix());
         if let Some(newest) = store.points(&prefix).await?.pop() {

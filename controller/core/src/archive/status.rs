@@ -21,14 +21,16 @@ pub struct Status {
     pub unneeded_sources: BTreeSet<String>,
     /// The last measurement of this cluster's objects.
     pub size: Option<ArchiveSize>,
-    /// The last verification of a whole point, and the URL at which it read the objects.
+    /// The last verification of a whole point, and the URL at which the verification read the
+    /// objects.
     pub(super) verified: Option<(String, ArchiveVerified)>,
     /// How long active controllers have waited since garbage collection's last counted pass.
     pub(super) since_collection_ms: u64,
     /// What is wrong with objects, by [`object_name`]. An entry stays until garbage collection
     /// finds the object intact or no longer needed.
     pub(super) damage: BTreeMap<String, String>,
-    /// The former location, until garbage collection has looked for every object at the new one.
+    /// The archive's former location. It is set until garbage collection has looked for every
+    /// object at the new location.
     pub(super) moved_from: Option<String>,
     problems: BTreeMap<Task, Vec<Problem>>,
 }
@@ -63,7 +65,8 @@ pub enum ProblemKind {
     Replaced,
     /// A copy of this cluster writes to the same prefix.
     PrefixInUse,
-    /// The store has points from a history that this cluster has lost.
+    /// The store has restore points that are newer than this cluster's metadata, so the cluster has
+    /// lost part of its history.
     Ahead,
     /// An object that is needed is missing or damaged.
     Damaged,

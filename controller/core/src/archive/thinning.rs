@@ -1,8 +1,10 @@
-//! Thins restore points to one an hour after an hour, and to one a day after a week. Those that are
-//! older than `archive.retention.ms` are left to garbage collection, which waits a day.
+//! Deletes surplus restore points. Of the points older than an hour, one per hour is kept, and of
+//! the points older than a week, one per day. Points that are older than `archive.retention.ms` are
+//! left to garbage collection, which waits a day.
 //!
-//! Invariant: the newest point stays, and no other is deleted unless it can be read. Points age
-//! only as newer ones are written, so neither an outage nor a clock that jumps expires them.
+//! Invariant: the newest point stays, and no other point is deleted unless the newest point can be
+//! read. Points age only as newer points are written, so neither an outage nor a clock that jumps
+//! expires them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +71,7 @@ async fn thin(
     result
 }
 
-/// Returns the age of each point. Like `points`, they are oldest first.
+/// Returns the age of each point. The ages are in the order of `points`, oldest first.
 fn ages(points: &[PointRef], interval: Duration) -> Vec<Duration> {
     let max_step = interval.saturating_mul(MAX_INTERVALS_PER_POINT);
     let mut ages = vec![Duration::ZERO; points.len()];
@@ -129,8 +131,9 @@ mod tests {
 
     const DAY: i64 = 24 * 60;
 
-    /// Writes a point at each of these minutes, thins after each, and returns the minutes that
-    /// stay. The point of minute 90 is a requested one.
+    /// Writes a point at each of these minutes, thins the points after each write, and returns the
+    /// minutes of the points that remain. The point of minute 90 counts as requested by an
+    /// operator.
     fn kept(minutes: impl Iterator<Item = i64>) -> Vec<i64> {
         let mut points = Vec::new();
         for (sequence, minute) in (1..).zip(minutes) {

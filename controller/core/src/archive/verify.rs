@@ -10,19 +10,20 @@ use super::Archive;
 use super::job::Job;
 use super::status::{Problem, ProblemKind, Task};
 
-/// For how long after a verification its chunks count as intact.
+/// For how long after a verification the chunks that it read count as intact.
 const TRUST_PERIOD: Duration = Duration::from_secs(3600);
 
 impl Archive {
-    /// Starts to verify a point, or only its topic `only`, unless a verification runs. Returns the
-    /// one that runs now.
+    /// Starts to verify a restore point, or just the topic `only` in that point, unless a
+    /// verification is already running. Returns the verification that is running now.
     pub fn start_verification(&self, point: PointRef, only: Option<String>) -> ArchiveJob {
         let (slot, id) = (&mut self.jobs.lock().verification, point.id.to_string());
         Job::start(slot, self, Some(id), |archive, job| async move {
             let store = archive.store().uncached().with_retries();
             let result = verify(&store, &point, only.as_deref(), &job).await;
             let is_complete = result.map_err(|error| job.fail(error)).is_ok();
-            // Health is about this cluster's own points.
+            // The health report covers only this cluster's own restore points, not inherited
+            // points.
             if store.owns(&point.key) {
                 if only.is_none() {
                     archive.record_verified(&point, &job);
@@ -38,8 +39,8 @@ impl Archive {
         self.jobs.lock().verification.as_ref().map(Job::view)
     }
 
-    /// Returns the last verification of a whole point. One at another URL does not count, because
-    /// it says nothing about the copy.
+    /// Returns the last verification of a whole point. A verification at another URL does not
+    /// count, because it says nothing about the objects at the current URL.
     pub fn last_verified(&self) -> Option<ArchiveVerified> {
         let (url, verified) = self.status.lock().verified.clone()?;
         (self.url() == Some(url.as_str())).then_some(verified)
@@ -54,7 +55,8 @@ impl Archive {
         self.status.lock().verified = self.url().map(|url| (url.to_owned(), verified));
     }
 
-    /// Reads those objects of a topic that no recent verification has, and returns the problems.
+    /// Reads the objects of a topic that no recent verification has read, and returns the problems
+    /// found.
     pub(super) async fn verify_topic(
         &self,
         listed: &PointRef,

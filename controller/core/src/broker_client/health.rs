@@ -1,6 +1,6 @@
-//! Asks each broker once for everything that health needs.
+//! Asks each broker once for everything that the health report needs.
 //!
-//! Invariant: a failed request never passes for an empty report.
+//! Invariant: a failed request is never mistaken for an empty report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +73,7 @@ impl BrokerClient {
         reports
     }
 
-    /// Assembles the report of an older broker.
+    /// Assembles the report of an older broker from one request for each part.
     async fn health_by_parts(&self, image: &MetadataImage, broker: &BrokerImage) -> BrokerReport {
         let stuck = ListQuery {
             limit: Some(MAX_PAGE_SIZE),
@@ -124,7 +124,8 @@ impl BrokerClient {
         }
     }
 
-    /// Returns `None` if the request fails. A release without the route has nothing to report.
+    /// Fetches one part of the report. Returns `None` if the request fails, and an empty part if
+    /// the broker's release lacks the route.
     async fn part<T: DeserializeOwned + Default>(
         &self,
         broker: &BrokerImage,

@@ -1,4 +1,5 @@
-//! Builds requests that name their recipient, so that another broker at its address refuses them.
+//! Builds requests that name their recipient, so that a different broker at the recipient's address
+//! refuses the requests.
 
 use axum::http::Method;
 use kuorum_metadata::BrokerImage;

@@ -69,8 +69,8 @@ impl BrokerClient {
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Returns the clients of each unfenced broker, or `None` for one that did not respond. Older
-    /// brokers ignore `query`.
+    /// Returns the clients of each unfenced broker, or `None` for a broker that did not respond.
+    /// Older brokers ignore `query`.
     pub async fn clients(
         &self,
         image: &MetadataImage,

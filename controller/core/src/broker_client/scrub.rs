@@ -32,7 +32,8 @@ impl BrokerClient {
         }
     }
 
-    /// Like [`Self::verify`], but tells a broker that lacks the route from one that fails.
+    /// Like [`Self::verify`], but distinguishes a broker that lacks the route from a broker whose
+    /// request fails.
     pub(crate) async fn try_verify(
         &self,
         broker: &BrokerImage,

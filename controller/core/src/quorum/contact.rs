@@ -21,7 +21,8 @@ use super::{Quorum, advice_for_slow_writes, controller_name};
 /// How often the voters' names are looked up, so that an election finds their addresses known.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long a slow probe describes a disk. Each probe delays the member's writes.
+/// How long the result of a slow disk probe is reused. Probes are kept rare, because each probe
+/// delays the member's writes.
 const SLOW_DISK_MEMORY: Duration = Duration::from_secs(10);
 
 impl Quorum {
@@ -33,13 +34,14 @@ impl Quorum {
         tokio::join!(renewals, self.compare_disks());
     }
 
-    /// Returns for how long this leader has had neither an acknowledgement nor a finished write.
+    /// Returns for how long this leader has neither had an acknowledgement from the quorum nor
+    /// finished a write to its own disk.
     fn stalled_for(&self, now: Monotonic) -> Option<Duration> {
         let acked = (*self.inner.quorum_acked.lock())?;
         Some(now.since(acked.max(self.inner.log.write_times().ended)))
     }
 
-    /// A leader whose disk hangs must lose its lease, unless the other disks are no better.
+    /// A leader whose disk hangs must lose its lease, unless the other voters' disks are slow too.
     fn may_renew(&self, now: Monotonic) -> bool {
         let limit = self.inner.config.request_timeout();
         self.stalled_for(now)
@@ -67,7 +69,8 @@ impl Quorum {
     async fn compare_disks_once(&self, limit: Duration) {
         let inner = &self.inner;
         let (voters, others) = self.electorate();
-        // A voter that does not answer this leader may still answer the others.
+        // The voters that could elect a new leader. A voter that does not answer stays in this set,
+        // because it may still answer the other voters.
         let mut electors: BTreeSet<_> = others.iter().map(|(id, _)| *id).collect();
         let requests = others.into_iter().map(|(id, voter)| async move {
             let is_slow = inner.network.call(id, &voter, PATH_DISK, &()).await;
@@ -82,8 +85,8 @@ impl Quorum {
         }
     }
 
-    /// Handles a stalled leader's question whether this member's disk is too slow for an election,
-    /// in which a vote has one request timeout for two syncs.
+    /// Handles a stalled leader's question whether this member's disk is too slow for an election.
+    /// A vote needs two syncs, which must finish within one request timeout.
     pub async fn on_disk_check(&self) -> bool {
         let inner = &self.inner;
         if inner.clock.now().monotonic < *inner.disk_slow_until.lock() {

@@ -46,8 +46,9 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
-/// A file that is written when this directory's quorum turns out to be a second one, or to have
-/// another history, and that says so. A controller refuses to start while this file exists.
+/// A file that says why this directory must not be used: its quorum has turned out to be a second
+/// quorum of the cluster, or its log has diverged from the majority's. A controller refuses to
+/// start while this file exists.
 pub(crate) const SUPERSEDED: Kind = Kind {
     name: "superseded",
     magic: "KUORUM-SUPERSEDED",

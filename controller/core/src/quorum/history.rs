@@ -1,8 +1,8 @@
-//! Keeps a restarted controller from joining a log that has another history.
+//! Keeps a restarted controller from joining a quorum whose log has diverged from its own.
 //!
 //! Raft takes equal log ids as proof of equal entries. If a majority is restored from older
-//! snapshots, it uses ids again that a newer snapshot has for other entries. So a member compares
-//! logs with a peer before it first follows or elects one.
+//! snapshots, that majority reuses log ids that a newer snapshot has for different entries. So a
+//! member compares logs with a peer before it first follows or votes for that peer.
 //!
 //! Invariant: a member stops only on proof that no single history explains both logs.
 
@@ -22,25 +22,27 @@ const WINDOW: u64 = 32;
 /// A part of a member's log, and what that member knows to be committed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
-    /// Entries by their ids, with the times at which they were decided. Unlike a checksum of the
-    /// encoding, that time is the same in every release.
+    /// Each entry's id, with the time at which the entry was decided. The time identifies the entry
+    /// because, unlike a checksum of the encoding, it is the same in every release.
     entries: Vec<(LogId, Option<Timestamp>)>,
     last: Option<LogId>,
     applied: Option<LogId>,
-    /// Whether `applied` was committed by the leader that wrote it. Every later leader then has it.
+    /// Whether `applied` was committed by the leader that wrote it. Every later leader then has
+    /// that entry.
     is_applied_final: bool,
     /// Whether the member is in contact with a majority, or with its leader.
     has_leader: bool,
 }
 
 impl History {
-    /// Returns the entries, and the applied one, which a snapshot may have replaced.
+    /// Returns the listed entries and the last applied entry. The applied entry is added because a
+    /// snapshot may have replaced it in the log.
     fn known(&self) -> impl Iterator<Item = (LogId, Option<Timestamp>)> {
         let applied = self.applied.map(|id| (id, None));
         self.entries.iter().copied().chain(applied)
     }
 
-    /// Whether the two logs cannot be of one history.
+    /// Whether the two logs have diverged, so that no single history explains both.
     fn contradicts(&self, peer: &Self) -> bool {
         let has_applied =
             |log: &Self, id: LogId| log.applied.is_some_and(|it| id.index <= it.index);
@@ -64,7 +66,7 @@ impl History {
             || is_misordered(peer.applied, self.applied)
     }
 
-    /// Whether both parts have an entry with the same id.
+    /// Whether this part of a log and the `peer`'s part have an entry with the same id.
     fn meets(&self, peer: &Self) -> bool {
         let has = |id: &LogId| peer.entries.iter().any(|(theirs, _)| theirs == id);
         self.entries
@@ -73,7 +75,7 @@ impl History {
     }
 }
 
-/// The results of this process's comparisons.
+/// The results of this process's comparisons of its log with its peers' logs.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
     /// Whether each peer's log contradicts this one.
@@ -99,10 +101,12 @@ impl Quorum {
         };
         let (log, has_leader) = (&self.inner.log, self.leader().is_some());
         let (last, until) = (log.last_log_id(), until.min(log.bounds().1));
-        // While a snapshot is installed, the entries that it replaces may be uncommitted ones.
+        // While a snapshot is installed, the entries that it replaces may be uncommitted, so they
+        // are left out.
         let is_replaced =
             applied.is_some_and(|applied| last.is_none_or(|it| it.index < applied.index));
-        // Unreadable entries prove nothing, and the scrub reports them.
+        // Unreadable entries are left out, because they prove nothing. The log scrubber reports the
+        // damage.
         let entries = log.read(until.saturating_sub(WINDOW), until);
         let entries = entries.ok().filter(|_| !is_replaced).into_iter().flatten();
         History {
@@ -120,13 +124,15 @@ impl Quorum {
         if self.inner.comparisons.lock().has_joined {
             return true;
         }
-        // A leader that cannot be asked is followed, because a one-way link is the likelier fault.
+        // If the leader's log cannot be fetched, follow the leader anyway, because a one-way link
+        // failure is more likely than a diverged log.
         let may_follow = !self.compare_with(leader).await;
         self.inner.comparisons.lock().has_joined |= may_follow;
         may_follow
     }
 
-    /// Whether a comparison has shown that the log of member `id` has another history.
+    /// Whether a comparison has shown that the log of member `id` has diverged from this member's
+    /// log.
     pub(super) fn differs_from(&self, id: ControllerId) -> bool {
         self.voter(id).is_some_and(|voter| {
             let differs = &self.inner.comparisons.lock().differs;
@@ -134,8 +140,8 @@ impl Quorum {
         })
     }
 
-    /// Compares logs with member `id` unless they are known to agree, and returns whether they differ.
-    /// Stops this member if a majority has the other history.
+    /// Compares logs with member `id` unless the logs are known to agree, and returns whether the
+    /// logs differ. Stops this member if a majority has the other history.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
         // A controller with an empty log queries every configured voter, itself included. It must not
@@ -150,7 +156,7 @@ impl Quorum {
         if self.inner.comparisons.lock().differs.get(&key) == Some(&false) {
             return false;
         }
-        // The peer's request that waits for this must not time out.
+        // The peer's own request is waiting for this comparison, and must not time out.
         let limit = self.inner.config.request_timeout() / 2;
         let compared = tokio::time::timeout(limit, self.find_contradiction(id, &voter)).await;
         let Ok(Some((differs, has_leader))) = compared else {
@@ -176,7 +182,7 @@ impl Quorum {
     }
 
     /// Returns whether the peer's log contradicts this one, and whether the peer has a leader.
-    /// Returns `None` if it does not answer, or is of an older release.
+    /// Returns `None` if the peer does not answer, or is of an older release.
     async fn find_contradiction(&self, id: ControllerId, voter: &Voter) -> Option<(bool, bool)> {
         let both = async |until: u64| {
             let network = &self.inner.network;
@@ -185,7 +191,7 @@ impl Quorum {
             let end = peer.last.map_or(0, |last| last.index + 1);
             Some((self.history(until.min(end)), peer))
         };
-        // Raft joins two logs at their last common id, so search backwards for that.
+        // Raft joins two logs at their last common id, so search backwards for that id.
         let (mut own, mut peer) = both(self.inner.log.bounds().1).await?;
         while !own.contradicts(&peer)
             && !own.meets(&peer)

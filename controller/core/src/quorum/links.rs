@@ -18,7 +18,8 @@ use super::types::ControllerId;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A voter's report counts until it has left more checks than this unanswered.
 const REPORT_CHECKS: u32 = 2;
-/// For this many checks after a voter has returned, other nodes' reports may still be of its absence.
+/// For this many rounds of checks after a voter has returned, other nodes may still report the
+/// voter as unreachable.
 const RETURN_CHECKS: u32 = 10;
 /// A member that gets no check for this long suspects its own listener. No broker's session
 /// expires that soon.
@@ -59,7 +60,8 @@ impl Links {
         self.links.retain(|id, _| others.contains(id));
         self.rounds += 1;
         for id in others {
-            // A new voter may replace one with the same id, whose absence others still report.
+            // A new voter may replace a voter with the same id, which other nodes still report as
+            // unreachable.
             let link = self.links.entry(*id).or_insert(Link {
                 down_in: self.rounds - 1,
                 ..Link::default()
@@ -94,7 +96,8 @@ impl Links {
         current.filter_map(|(id, link)| Some((*id, link.report.as_ref()?)))
     }
 
-    /// Whether a voter, or this member itself, was down so recently that others may still say so.
+    /// Whether a voter, or this member itself, was down so recently that other nodes may still
+    /// report it as unreachable.
     pub fn was_just_down(&self, id: ControllerId) -> bool {
         let down_in = self.links.get(&id).map_or(0, |link| link.down_in);
         self.rounds - down_in < RETURN_CHECKS

@@ -37,8 +37,8 @@ use super::types::{ControllerId, Entry, LogId, StorageError, StorageIOError, Typ
 use super::write_times::WriteTimes;
 use super::{CORE, Threads};
 
-/// How many bytes of entries are read at once, and so the most that one AppendEntries carries,
-/// unless a single entry is larger.
+/// How many bytes of entries are read at once. This is also the most that one AppendEntries request
+/// carries, unless a single entry is larger.
 const READ_BUDGET: usize = 256 * 1024;
 /// How many bytes of the newest entries are kept in memory, so that followers and the state machine
 /// do not read the disk.
@@ -164,7 +164,8 @@ enum Job {
 }
 
 impl Job {
-    /// A probe has nothing to write, so its duration would make the disk look faster than it is.
+    /// Whether the job's duration counts as a write time. A probe writes nothing, so its duration
+    /// would make the disk look faster than it is.
     fn is_write(&self) -> bool {
         !matches!(self, Self::Probe(_))
     }
@@ -487,7 +488,7 @@ impl<D: Dir> Writer<D> {
             let syncs = match job {
                 None | Some(Job::Append { .. }) => 0,
                 Some(Job::Probe(_)) => 1,
-                // The job replaces a file.
+                // The job replaces a file, which takes two syncs.
                 Some(_) => 2,
             };
             self.pass_time(disk, syncs).await;

@@ -54,8 +54,8 @@ impl Quorum {
         let term = self.leading().ok_or_else(not_leader)?;
         let members = self.members().await.ok_or_else(not_leader)?;
         let steps = match self.probe_and_plan(change, &members).await {
-            // These refusals depend on the probes, and a running controller misses one probe if
-            // either side pauses or a connection breaks.
+            // Retry once. These refusals depend on the probes, and a running controller can miss
+            // one probe if either side pauses or a connection breaks.
             Err(ChangeError::VoterNeeded(_) | ChangeError::Unsuitable(_)) => {
                 self.probe_and_plan(change, &members).await?
             }

@@ -281,9 +281,10 @@ struct Inner {
     quorum_acked: Mutex<Option<Monotonic>>,
     /// When this leader sent the latest lease renewal that a majority granted.
     lease_renewed: Mutex<Monotonic>,
-    /// Until when this leader knows that no other could be elected, because their disks are slow.
+    /// Until this time, this leader knows that no other voter could be elected, because the other
+    /// voters' disks are slow.
     others_slow_until: Mutex<Monotonic>,
-    /// Until when this member reports its disk as slow without another probe.
+    /// Until this time, this member reports its disk as slow without probing the disk again.
     disk_slow_until: Mutex<Monotonic>,
     links: Mutex<Links>,
     /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
@@ -516,7 +517,8 @@ impl Quorum {
     pub fn has_replayed(&self) -> bool {
         let inner = &self.inner;
         let applied = inner.published.applied_end().unsigned_abs();
-        // The leader may have truncated uncommitted entries.
+        // The log may now be shorter than at the start, because the leader may have truncated
+        // uncommitted entries.
         applied > 0 && (applied >= inner.log_end_at_start || applied >= inner.log.bounds().1)
     }
 

@@ -50,7 +50,8 @@ pub const PATH_LEASE: &str = "/raft/v1/lease";
 pub const PATH_DISK: &str = "/raft/v1/disk";
 /// POST, `()` → the recipient's `NodeReport`. Older releases lack this path.
 pub const PATH_LINK: &str = "/raft/v1/link";
-/// POST, a log index → the [`History`](super::History) before it. Older releases lack this path.
+/// POST, a log index → the [`History`](super::History) before that index. Older releases lack this
+/// path.
 pub const PATH_HISTORY: &str = "/raft/v1/history";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";

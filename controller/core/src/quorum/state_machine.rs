@@ -235,8 +235,8 @@ impl Published {
         self.applied_end.send_replace(end);
     }
 
-    /// Adds many events to the history without holding its lock meanwhile. No update is lost,
-    /// because only the state machine changes the history.
+    /// Adds many events to the history without holding the history's lock during the work. No
+    /// update is lost, because only the state machine changes the history.
     async fn push_many_events(&self, events: Vec<Event>) {
         let mut history = self.history.lock().clone();
         let history = run_blocking(move || {

@@ -1,7 +1,8 @@
 //! Stops a controller that has founded a second cluster in the place of a voter of the real one.
 //!
 //! Invariant: only a controller that founded a quorum alone, and has never had another member, is
-//! stopped for that. A recovered quorum was not founded that way, so its predecessor cannot stop it.
+//! stopped as a second cluster. A quorum created by a recovery was not founded that way, so the
+//! quorum that it replaced cannot stop it.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -25,8 +26,8 @@ pub(super) fn check<D: Dir>(dir: &D) -> io::Result<()> {
 }
 
 impl Quorum {
-    /// Whether this controller's quorum has turned out to be a second one, or its log to have
-    /// another history.
+    /// Whether this controller's quorum has turned out to be a second quorum of the cluster, or its
+    /// log has diverged from the majority's.
     pub fn is_superseded(&self) -> bool {
         self.inner.is_superseded.load(Ordering::Relaxed)
     }

@@ -99,7 +99,7 @@ impl Quorum {
     }
 
     /// Looks for another controller of this cluster that has newer metadata, at the configured
-    /// addresses. Returns the id and address of the one that has applied the most.
+    /// addresses. Returns the id and address of the controller that has applied the most entries.
     pub async fn find_member(&self) -> Option<(ControllerId, String)> {
         let me = self.identity();
         let ask = |address: String| async move {

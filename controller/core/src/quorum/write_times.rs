@@ -30,7 +30,8 @@ impl WriteTimes {
         (self.latest, self.ended) = (ended.since(started), ended);
         self.recent.rotate_right(1);
         self.recent[0] = Some(self.latest);
-        // After a pause, the write can end before or after the late tick.
+        // Subtract the time for which the process was paused. After a pause, the write can end
+        // before or after the late tick, so both cases are checked.
         let delays = [self.last_delay, (self.next_tick.unwrap_or(ended), ended)];
         let paused = delays.map(|(due, came)| came.min(ended).since(due.max(started)));
         let took = self.latest.saturating_sub(paused.into_iter().sum());
@@ -45,9 +46,9 @@ impl WriteTimes {
         self.last_delay = (due.unwrap_or(now), now);
     }
 
-    /// Returns the shortest of the last writes, which a single stall or large entry does not raise.
-    /// One fast write is enough, so that others can be compared with a controller that has just
-    /// restarted.
+    /// Returns the shortest duration of the recent writes, which a single stall or large entry does
+    /// not raise. One fast write is enough for a result, so that other controllers can be compared
+    /// with a controller that has just restarted.
     pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
         let fastest = self.recent.into_iter().flatten().min()?;
         let may_be_slow = is_slow_disk(fastest.as_millis() as u64, [0].into_iter());

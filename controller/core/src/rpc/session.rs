@@ -5,7 +5,8 @@
 //! ends the response when it stops being active, so that the broker reconnects to the new active
 //! controller.
 //!
-//! The stream also prompts the broker for a heartbeat when the reply would have news.
+//! The stream also prompts the broker for a heartbeat when the controller has something new to tell
+//! the broker in the reply.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -42,7 +43,8 @@ pub(super) async fn open(
         loop {
             yield Ok::<_, Infallible>(Bytes::from_static(next));
             let left = epoch.wait_for(|epoch| *epoch != opened_under);
-            // A receiver that has lagged may have missed its broker's prompt.
+            // A `Lagged` error also counts as a prompt, because the receiver may have missed its
+            // broker's prompt.
             let prompted = async {
                 while prompts.recv().await.is_ok_and(|broker| broker != request.broker_id) {}
             };

@@ -1,7 +1,8 @@
-//! Finds the brokers whose advertised address for clients cannot be reached while the others' can.
+//! Finds the brokers whose advertised address for clients cannot be reached while the other
+//! brokers' addresses can.
 //!
 //! Invariant: the result is only reported. The controller may have another view of the network than
-//! the clients, so it moves no leader.
+//! the clients, so a failed probe never moves a leader.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,7 +49,8 @@ pub async fn run(active: Active, network: Arc<dyn Dialing>, clock: Clock) {
         clock.sleep(INTERVAL).await;
         let image = active.projected().unwrap_or_default();
         let failed = outliers(&probe_all(&image, &*network).await);
-        // One failure may be a broker that has just died.
+        // Report only repeated failures, because a single failure may come from a broker that has
+        // just died.
         let is_repeated = |listener: &&UnreachableListener| {
             earlier.iter().any(|other| listener.is_same_as(other))
         };
@@ -145,7 +147,9 @@ async fn request_versions(connection: &Connection) -> Result<(), CallError> {
     connection.exchange(encode, deadline).await.map(drop)
 }
 
-/// A container may advertise `localhost` to the clients on its host, and it is then refused here.
+/// Whether the failure is expected because the address is meant for another machine. A container
+/// may advertise `localhost` to the clients on its host, and the controller's connection to that
+/// address is then refused.
 fn is_for_another_machine(host: &str, error: &CallError) -> bool {
     let host = host.trim_matches(['[', ']']);
     let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -153,8 +157,9 @@ fn is_for_another_machine(host: &str, error: &CallError) -> bool {
         && matches!(error, CallError::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the failures at a step that at least half of the listener's brokers pass. Where most
-/// fail, the controller is outside the clients' network, or the load balancers expect TLS.
+/// Returns the probes that failed at a step which at least half of the brokers pass on the same
+/// listener. If most brokers fail, they are not at fault: the controller is outside the clients'
+/// network, or the load balancers expect TLS.
 fn outliers(probes: &[Probe<'_>]) -> Vec<UnreachableListener> {
     let mut balance: BTreeMap<(&str, Step), isize> = BTreeMap::new();
     for probe in probes {
@@ -180,8 +185,8 @@ mod tests {
 
     #[test]
     fn a_failure_counts_if_half_of_its_listeners_brokers_are_reached() {
-        // Each probe is a listener's name, with `!` if it could not connect and `?` if it got no
-        // response. Then the positions that count.
+        // Columns: the probes, and the positions of the probes that are reported. Each probe is a
+        // listener's name, with `!` if the probe could not connect and `?` if it got no response.
         let rows: [(&str, &[i32]); 8] = [
             ("A A? A", &[1]),
             ("A? A? A?", &[]),

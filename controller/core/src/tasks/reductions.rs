@@ -1,6 +1,6 @@
-//! Has brokers read the replicas that [`kuorum_rules::reductions`] waits for.
+//! Asks brokers to check for damage in the replicas that [`kuorum_rules::reductions`] waits for.
 //!
-//! A read that finds damage starts a repair, and is repeated until it finds none.
+//! A read that finds damage starts a repair, and the read is repeated until it finds no damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::broker_client::{BrokerClient, QueryResult};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The offsets of a replica that remain to be read. The end is that at the first request.
+/// The range of a replica's offsets that remains to be read. The end is the log's end at the time
+/// of the first request.
 type Remaining = (Offset, Option<Offset>);
 
 /// The checks of one broker's replicas, which run one at a time.
@@ -61,8 +62,9 @@ pub async fn run(active: Active, brokers: BrokerClient, cluster_id: String, cloc
 }
 
 impl Checks {
-    /// Reads the next part of the first replica that can be read. Returns `None` if none can, and
-    /// otherwise the replica if its check is complete.
+    /// Reads the next part of the first replica that can be read. Returns `None` if no replica can
+    /// be read, `Some(Some(replica))` if that replica's check is now complete, and otherwise
+    /// `Some(None)`.
     async fn step(
         &mut self,
         brokers: &BrokerClient,
@@ -81,7 +83,7 @@ impl Checks {
             let read = match brokers.try_verify(broker, cluster_id, &part).await {
                 QueryResult::Found(read) if read.damaged_at.is_none() => read,
                 QueryResult::Found(_) => continue,
-                // The broker's release cannot check a replica.
+                // The broker's release cannot check a replica, so the check counts as complete.
                 QueryResult::NotFound => return Some(Some(replica)),
                 QueryResult::Failed => {
                     self.remaining.insert(replica, (from, end));

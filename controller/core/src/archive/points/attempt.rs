@@ -116,8 +116,9 @@ impl Attempt<'_> {
         Ok((point.summary(), tails))
     }
 
-    /// Returns the last contents of the offline partitions. Fails if a transaction may have written
-    /// to one of them since, because the point would have only part of it.
+    /// Returns the last archived contents of the offline partitions. Fails if a transaction may
+    /// have written to one of those partitions since, because the restore point would then have
+    /// only part of that transaction.
     async fn older_partitions(
         &self,
         image: &MetadataImage,

@@ -25,7 +25,7 @@ type Key = (TopicId, PartitionIndex);
 /// The tails of the previous point, each with the leader epoch of its cut.
 pub type Tails = HashMap<Key, (LeaderEpoch, Vec<TailRange>)>;
 
-/// The earlier contents of the partitions that are offline.
+/// The last archived contents of each offline partition.
 pub type Older = HashMap<Key, PointPartition>;
 
 /// Returns the limit for the pause after one that took `took`.
@@ -55,7 +55,8 @@ fn archived(image: &MetadataImage) -> impl Iterator<Item = &TopicImage> {
     topics.filter(|topic| image.topic_archive(&topic.name).enabled)
 }
 
-/// Whether a point may have the earlier contents of those of a topic's partitions that are offline.
+/// Whether a restore point may use older contents for this topic's offline partitions, instead of
+/// waiting for them.
 fn may_be_older(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.supports_refills() && !is_internal_topic(&topic.name)
 }
@@ -73,8 +74,8 @@ pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
     offline
 }
 
-/// Returns the contents of the `offline` partitions in the `newest` point. One that is in no point
-/// yet, as after its topic's restore, has its chunks.
+/// Returns the contents of the `offline` partitions in the `newest` point. For a partition that is
+/// in no point yet, as after its topic's restore, the contents are its archived chunks.
 pub fn last_contents(
     image: &MetadataImage,
     offline: &BTreeMap<Key, String>,
@@ -107,8 +108,8 @@ pub fn last_contents(
     offline.keys().map(contents).collect()
 }
 
-/// Returns the brokers that take part in a point, and the partitions that each must upload. Fails
-/// if a partition that it must wait for is offline.
+/// Returns the brokers that take part in a point, and the partitions that each broker must upload.
+/// Fails if a partition that the point must wait for is offline.
 pub fn wanted(
     image: &MetadataImage,
     previous: &Tails,

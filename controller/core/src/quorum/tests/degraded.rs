@@ -118,8 +118,8 @@ async fn renewals_cover_a_stalled_leader_only_for_a_while() {
     assert!(!members.controllers[&stalled].may_decide());
 }
 
-/// Makes syncs take 3 s on the active controller and on `slow_followers` others. Returns whether it
-/// stays active and commits.
+/// Makes syncs take 3 s on the active controller and on `slow_followers` others. Returns whether
+/// the active controller stays active and commits.
 fn outlasts_slow_syncs(slow_followers: usize) -> bool {
     const BEGINS: Duration = Duration::from_secs(30);
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -162,7 +162,8 @@ fn outlasts_slow_syncs(slow_followers: usize) -> bool {
     })
 }
 
-/// On shared storage the leader lost its lease at the first write, and no election could finish.
+/// On slow shared storage, a leader that gave up its lease could not be replaced, because no
+/// election could finish.
 #[test]
 fn a_slow_leader_stays_unless_the_others_could_elect_a_faster_one() {
     assert_eq!([0, 1, 2].map(outlasts_slow_syncs), [false, true, true]);

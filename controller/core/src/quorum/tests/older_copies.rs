@@ -177,7 +177,8 @@ async fn an_older_copy_and_a_lagging_member_do_not_outvote_the_longest_log() {
     }
 }
 
-/// Two members start on older copies and commit. The third has the newest copy, and starts last.
+/// Two members start on older copies of their disks and commit entries. The third has the newest
+/// copy, and starts last.
 #[tokio::test(start_paused = true)]
 async fn a_newer_copy_never_joins_its_history_to_the_majoritys() {
     let mut stopped = 0;
@@ -227,7 +228,8 @@ async fn a_lone_founder_is_not_stopped_by_its_own_requests() {
         let mut members = Members::new(1, &config);
         members.network.delay(delay_ms * SECOND / 1000);
         members.start_empty(1).await;
-        // Bootstrap while the identity request that it sends to itself at startup is in flight.
+        // Bootstrap while the identity request that the controller sends to itself at startup is in
+        // flight.
         members.clock.sleep(SECOND / 200).await;
         members.quorum(1).bootstrap(voters.clone().into()).await;
         members.clock.sleep(5 * SECOND).await;

@@ -1,7 +1,7 @@
-//! Replaying the log after a restart, and sending it to brokers, must leave the runtimes free.
+//! Replaying the log after a restart, and sending it to brokers, must not block the tokio runtimes.
 //!
-//! After a restart of the whole cluster, the new active controller sent every broker the whole log
-//! without answering link checks meanwhile, and the other controllers deposed it.
+//! After a restart of the whole cluster, the new active controller sends every broker the whole
+//! log. If it answered no link checks meanwhile, the other controllers would depose it.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -37,7 +37,7 @@ async fn a_long_range_is_read_in_parts() {
     let mut store = open(&dir);
     store.save_vote(&Vote::new(1, 1)).await.unwrap();
     store.blocking_append(written.clone()).await.unwrap();
-    // The first store reads from memory, and the reopened one from the disk.
+    // The first store reads from memory, and the reopened store reads from the disk.
     for source in ["memory", "disk"] {
         for (range, expected, is_split) in [
             (0..u64::MAX, &written[..], true),
@@ -90,7 +90,8 @@ async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
         let published = machine.published();
         (0..).find(|offset| matches!(published.next(*offset, 1), Next::Entries(..)))
     };
-    // The time between entries, and the first of 2,500 that a broker can still get.
+    // Columns: the time between entries, and the first of the 2,500 entries that a broker can still
+    // fetch.
     for (interval_ms, expected) in [(1, 0), (60_000, 1_500)] {
         let (mut running, mut restarted) = (machine(), machine());
         for entry in topics(2_500, interval_ms) {
