@@ -189,13 +189,14 @@ pub struct CreateTopicResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopics {
     pub topics: Vec<TopicSelector>,
-    /// Whether archived topics stay if their last restore point fails.
+    /// Whether to refuse the deletion of archived topics if their final restore point cannot be
+    /// taken.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_point: bool,
 }
 
 impl DeleteTopics {
-    /// Deletes `topics` even without a last restore point.
+    /// Builds a request that deletes `topics` even if their final restore point cannot be taken.
     pub fn new(topics: Vec<TopicSelector>) -> Self {
         Self {
             topics,

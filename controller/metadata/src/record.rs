@@ -122,8 +122,7 @@ pub enum MetadataRecord {
         controller_id: u64,
     },
     /// Marks its log entry as one of the `count` entries into which a large batch of records was
-    /// split, and comes first in that entry. See `kuorum_rules::parts`. Needs
-    /// `kuorum.version` 3.
+    /// split, and comes first in that entry. See `kuorum_rules::parts`. Needs `kuorum.version` 3.
     Part { index: usize, count: usize },
     /// Registers a broker, initially fenced.
     RegisterBroker(RegisterBroker),

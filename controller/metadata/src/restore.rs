@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The quorum setting that names the restore point from which the whole cluster was restored.
 pub const RESTORED_POINT: &str = "restored.point";
 
-/// The quorum setting with the highest sequence number that a restore point may have. It is raised
-/// before the point is written, so a higher one in the store is from a history that was lost.
+/// The quorum setting with the highest sequence number that a restore point may have. The setting
+/// is raised before each point is written, so a point with a higher number must come from metadata
+/// that this cluster has since lost.
 pub const POINT_SEQUENCE: &str = "archive.point.sequence";
 /// The quorum setting that describes the last deletion without a complete restore point.
 pub const UNSAVED_DELETION: &str = "archive.unsaved.deletion";

@@ -209,7 +209,7 @@ pub struct HeartbeatRequest {
     /// Older brokers omit this field, and older controllers ignore it.
     #[serde(default)]
     pub condition: condition::Condition,
-    /// Older brokers omit this field, and planned changes of leader do not wait for them.
+    /// Older brokers omit this field, and planned changes of leader do not wait for such brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<hold::HoldReport>,
 }
@@ -252,8 +252,9 @@ pub struct AlterPartition {
     /// it, or −1 if that is unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
-    /// The high watermark of a leader whose records reach no follower, which may then be replaced.
-    /// Release 0.5.0 sends it with every proposal. Older ones neither send nor read it.
+    /// The leader's high watermark, sent if its records reach no follower. The controller may then
+    /// replace the leader. Release 0.5.0 sends the field with every proposal. Older releases
+    /// neither send nor read it.
     #[serde(default)]
     pub high_watermark: Option<Offset>,
 }

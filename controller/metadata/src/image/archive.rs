@@ -42,7 +42,8 @@ impl MetadataImage {
         self.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL
     }
 
-    /// Whether the feature level allows restores to finish, and points to be counted.
+    /// Whether the feature level allows refills (replicas download a restored topic's older
+    /// records), and allows the metadata to record the sequence numbers of restore points.
     pub fn supports_refills(&self) -> bool {
         self.feature(KUORUM_VERSION) >= RESTORE_LEVEL
     }
@@ -66,8 +67,8 @@ impl MetadataImage {
     }
 
     /// Returns the URL of each prefix that a restore point with this image may need, if the point
-    /// was found under `prefix` at `url`. If the whole archive was copied there, the other prefixes
-    /// in it came along.
+    /// was found under `prefix` at `url`. If the whole archive was copied to `url`, the archive's
+    /// other prefixes were copied with it.
     pub fn archive_locations_at(&self, prefix: &str, url: &str) -> BTreeMap<String, String> {
         let mut locations = self.archive_sources();
         let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
@@ -124,7 +125,8 @@ impl MetadataImage {
         self.archive.topics.values().map(|it| &**it)
     }
 
-    /// Whether a restored partition has records only in the archive that its settings keep locally.
+    /// Whether a restored partition has records that exist only in the archive, although the
+    /// topic's settings say to keep those records on the replicas.
     pub fn lacks_restored_records(&self, id: TopicId, index: PartitionIndex) -> bool {
         let log = self.remote_log(id, index);
         let log = log.filter(|log| log.has_remote_records() && self.topic_restore(id).is_some());
@@ -134,7 +136,8 @@ impl MetadataImage {
         })
     }
 
-    /// Whether a partition's replicas are to download such records.
+    /// Whether a partition's replicas must download restored records that exist only in the
+    /// archive.
     pub fn needs_refill(&self, id: TopicId, index: PartitionIndex) -> bool {
         (self.topic_restore(id)).is_some_and(|restore| restore.refills)
             && self.lacks_restored_records(id, index)
@@ -145,8 +148,8 @@ impl MetadataImage {
         self.quorum_setting(POINT_SEQUENCE)?.parse().ok()
     }
 
-    /// The topics that were deleted without a complete restore point, newest first, until there
-    /// has been no such deletion for ten minutes.
+    /// The topics that were deleted without a complete restore point, newest first. The list is
+    /// empty after ten minutes without such a deletion.
     pub fn unsaved_deletions(&self, now: Timestamp) -> Vec<String> {
         let text = self.quorum_setting(UNSAVED_DELETION);
         let deletion = text.and_then(|text| serde_json::from_str::<UnsavedDeletion>(text).ok());
@@ -207,8 +210,9 @@ impl MetadataImage {
         }
     }
 
-    /// Whether `topic` is an internal one that may hold groups' positions in an archived topic. Only
-    /// its own `archive.enable` then excludes it, and not the cluster's default.
+    /// Whether `topic` is an internal topic that may hold groups' offsets for an archived topic.
+    /// Such a topic is left out of the archive only by its own `archive.enable`, not by the
+    /// cluster's default.
     fn holds_archived_offsets(&self, topic: &str) -> bool {
         let own_value = |name: &str| {
             let settings = self.configs_of(&ConfigResource::Topic(name.to_owned()))?;

@@ -417,7 +417,8 @@ impl MetadataImage {
 }
 
 /// Converts a cluster-wide value to the unit of the topic setting by multiplying it by `factor`,
-/// for example from hours to milliseconds. A negative count of those means no limit, or -1.
+/// for example from hours to milliseconds. A negative value in such a larger unit means no limit,
+/// and becomes -1.
 pub fn in_units_of_the_topic(value: &str, factor: i64) -> String {
     let value = value.trim();
     match value.parse::<i64>() {

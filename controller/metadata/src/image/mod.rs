@@ -412,7 +412,8 @@ impl MetadataImage {
             let broker = self.broker(replica);
             broker.is_some_and(|broker| !broker.directories.contains(&directory))
         };
-        // In place of an awaited directory the broker has another, on which it could lead.
+        // A broker that lacks an awaited directory has started with another directory, on which it
+        // could lead, so its log does not count as unreadable.
         let is_awaited = partition.awaited_directory().is_some();
         match !is_awaited && partition.directory(replica).is_some_and(is_offline) {
             true => LogState::Unreadable,
@@ -567,9 +568,10 @@ impl PartitionImage {
         }
     }
 
-    /// Returns the directory with all records of a sole replica whose broker has started without
-    /// it. Such a replica has left the ISR, but unlike one that is known to have lost records, it
-    /// is not listed in `last_known_elr`.
+    /// Returns the log directory that a partition is waiting for: the directory holds all records
+    /// of the partition's only replica, but the broker has started without it. Such a replica has
+    /// left the ISR. Unlike a replica that is known to have lost records, it is not listed in
+    /// `last_known_elr`.
     pub fn awaited_directory(&self) -> Option<DirectoryId> {
         let [replica] = self.replicas[..] else {
             return None;

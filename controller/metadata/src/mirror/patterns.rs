@@ -1,4 +1,5 @@
-//! The globs with which a mirror selects topics and groups, and that exempt topics from the floor.
+//! The glob patterns that select a mirror's topics and groups, and that exempt topics from the
+//! `topic.floor.*` minimums.
 
 use std::fmt;
 

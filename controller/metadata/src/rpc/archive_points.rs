@@ -49,8 +49,8 @@ pub enum Step {
     CutRecords,
     /// End the pause.
     Resume,
-    /// Only if partitions of `topics` are offline: find out whether transactions have used those.
-    /// Needs `kuorum.version` 5.
+    /// Find out whether transactions have written to `topics`. This step is sent only if partitions
+    /// of `topics` are offline. Needs `kuorum.version` 5.
     CheckUnused { topics: BTreeSet<String> },
     /// Start uploading the records that the archive lacks.
     Upload {

@@ -34,7 +34,7 @@ pub struct Condition {
 pub enum SyncStatus {
     /// A sync has just completed in time, and no operation was late recently.
     InTime,
-    /// There is no recent sync to judge by.
+    /// The disk has had no recent sync, so its speed is unknown.
     Idle,
     /// An operation is late, or recently was.
     Late,
@@ -45,12 +45,13 @@ pub enum SyncStatus {
 /// What the active controller has concluded about a hung disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HangVerdict {
-    /// No other disk syncs in time, so the directory is used as usual.
+    /// No other disk syncs in time either, so the hung directory is used as usual.
     Shared,
-    /// Some partition needs the directory. It stays online, and only the replicas that others can
-    /// replace give up their roles.
+    /// Some partition needs the directory, so the directory stays online. A replica in it gives up
+    /// its leadership or ISR membership only if another replica can take its place.
     Needed,
-    /// Every partition can do without the directory, so it goes offline until it recovers.
+    /// Every partition can do without the directory, so the directory goes offline until it
+    /// recovers.
     Dispensable,
 }
 
@@ -60,7 +61,8 @@ pub enum HangVerdict {
 pub struct DiskOrders {
     /// Whether to sync idle disks, so that a late disk can be compared with them.
     pub probe: bool,
-    /// The verdicts on the hung directories of all brokers. An undecided one is absent.
+    /// The verdicts on the hung directories of all brokers. A directory without a verdict yet is
+    /// omitted.
     pub hung: BTreeMap<DirectoryId, HangVerdict>,
 }
 

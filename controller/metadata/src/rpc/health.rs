@@ -8,7 +8,8 @@ use super::internal::{CommittedTruncation, CoordinatorPage, ListenerReport, Stra
 use super::mirror::MirrorReport;
 use super::security::SecurityReport;
 
-/// GET → a [`BrokerHealth`]. Brokers up to 0.4.0 lack it, and have a route for each part.
+/// GET → a [`BrokerHealth`]. Brokers up to 0.4.0 lack this route, and have a separate route for
+/// each part of the report.
 pub const PATH_HEALTH: &str = "/internal/v1/health";
 
 /// What may be wrong on one broker. `P` is the admin API's `GroupPartition`.
@@ -30,7 +31,7 @@ pub struct BrokerHealth<P> {
     pub share_problems: Option<CoordinatorPage<(String, P)>>,
     /// `None` if the groups could not be examined in time.
     pub group_notes: Option<Vec<GroupNote>>,
-    /// The other parts that failed or took too long, in words.
+    /// Descriptions of the report's other parts that failed or took too long.
     pub unfinished: Vec<String>,
 }
 
@@ -38,7 +39,8 @@ pub struct BrokerHealth<P> {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CopyReport {
     pub remaining_bytes: u64,
-    /// How fast that has lately shrunk, or `None` in the first seconds.
+    /// How many bytes per second `remaining_bytes` has lately shrunk by, or `None` in the first
+    /// seconds.
     pub gain_per_second: Option<i64>,
 }
 
@@ -49,6 +51,6 @@ pub struct GroupNote {
     pub code: String,
     pub group: String,
     pub topic: Option<String>,
-    /// Names no group or topic.
+    /// The text of the finding. It names no group or topic.
     pub detail: String,
 }

@@ -1,4 +1,4 @@
-//! The part of a heartbeat and its reply that decides when a leader holds `acks=1` writes
+//! The part of a heartbeat and its reply that decides when a leader holds (delays) `acks=1` writes
 //! (docs/adr/0052-a-leader-holds-acks-1-writes.md).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// Older brokers take any byte for a keep-alive.
 pub const HEARTBEAT_PROMPT: u8 = b'!';
 
-/// Identifies one [`HoldRequest`] among those of all controllers.
+/// Identifies one [`HoldRequest`] among the requests of all controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldRequestId {
     pub controller_epoch: ControllerEpoch,
@@ -30,7 +30,8 @@ pub struct HoldRequest {
     pub partitions: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
 }
 
-/// What a broker reports in a heartbeat about the partitions that it was asked to hold.
+/// What a broker reports in a heartbeat about the partitions whose `acks=1` writes it was asked to
+/// hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HoldReport {
@@ -42,7 +43,8 @@ pub struct HoldReport {
     pub is_out_of_time: bool,
 }
 
-/// The replicas that can take over a held partition without losing an acknowledged record.
+/// The replicas that can take over a partition whose `acks=1` writes are held, without losing an
+/// acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successors {
     pub leader_epoch: LeaderEpoch,

@@ -172,6 +172,6 @@ pub struct ClientReport<U> {
     pub connections: usize,
     /// When the oldest connection was opened.
     pub since: Timestamp,
-    /// Brokers up to 0.4.0 do not count it.
+    /// Brokers up to 0.4.0 do not count usage.
     pub usage: Option<U>,
 }

@@ -196,13 +196,16 @@ pub struct ListenerReport {
     /// The connections that got past TLS and SASL since the broker started. `None` for a listener
     /// with neither, and from brokers up to 0.4.0.
     pub logins: Option<u64>,
-    /// The connections that did not, or 0 if the last was more than five minutes ago.
+    /// The connections that failed TLS or SASL, or 0 if the last failure was more than five minutes
+    /// ago.
     pub refused_logins: u64,
-    /// Whether clients need a certificate, and no certificate in the trust store may issue others.
+    /// Whether clients need a certificate, but the trust store has no certificate that is allowed
+    /// to issue certificates.
     pub lacks_issuer: bool,
-    /// A certificate in the trust store that has signed a client's, but is not an authority.
+    /// A certificate in the trust store that has signed a client's certificate, but is not a
+    /// certificate authority.
     pub unusable_issuer: Option<String>,
-    /// `None` where `logins` is, and from brokers up to 0.5.0.
+    /// `None` for a listener with neither TLS nor SASL, and from brokers up to 0.5.0.
     pub recent_logins: Option<RecentLogins>,
 }
 
@@ -211,7 +214,7 @@ pub struct ListenerReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentLogins {
-    /// The users that logged in last.
+    /// The hashed names of the users that logged in most recently.
     pub users: Vec<u32>,
     /// The distinct refusals of the last five minutes.
     pub refusals: Vec<LoginRefusal>,
@@ -221,7 +224,7 @@ pub struct RecentLogins {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LoginRefusal {
     pub kind: RefusalKind,
-    /// The hash of the user that the client named, or else of its address.
+    /// The hash of the user that the client named, or of the client's address if it named no user.
     pub client: u32,
     /// The hash of the error's text.
     pub reason: u32,
@@ -231,7 +234,8 @@ pub struct LoginRefusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusalKind {
-    /// Its password is not the cluster's, or its token has expired. No broker should accept it.
+    /// The client's password is wrong, or its token has expired. No broker should accept this
+    /// client.
     Outdated,
     /// This broker's own settings, keys or certificates have refused a user.
     User,

@@ -47,14 +47,15 @@ pub struct NodeReport {
     pub clock_skew: ClockSkew,
 }
 
-/// How many seconds clocks are ahead of the time that a broker uses. Empty if all agree.
+/// How many seconds other clocks are ahead of the time that a broker uses. Empty if all clocks
+/// agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSkew {
     /// The clock of the broker's own machine.
     pub own: Option<i64>,
     /// Controllers' clocks, with their ids.
     pub controllers: Vec<(u64, i64)>,
-    /// Set while the broker expires data by an earlier time.
+    /// Set while the broker expires data by an earlier time than it uses for everything else.
     #[serde(default)]
     pub expiry: Option<ExpirySkew>,
 }
@@ -62,16 +63,20 @@ pub struct ClockSkew {
 /// The earlier time by which a broker expires data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpirySkew {
-    /// Negative, as it counts like the other fields of [`ClockSkew`].
+    /// The offset in seconds. It is negative, because the fields of [`ClockSkew`] count how far a
+    /// time is ahead.
     pub seconds: i64,
-    /// How long the broker keeps this time. `None` while no later one is confirmed.
+    /// How much longer the broker expires data by the earlier time. `None` while no later time is
+    /// confirmed.
     pub remaining_seconds: Option<u64>,
 }
 
-/// The time by which a broker expires data, for another broker that starts.
+/// The time by which a broker expires data. A broker that is starting asks other brokers for this
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiryTime {
     pub time: Timestamp,
-    /// A later time that is confirmed, and the milliseconds until the broker takes it.
+    /// A later time that is confirmed, and the milliseconds until the broker starts to use that
+    /// time.
     pub next: Option<(Timestamp, u64)>,
 }
