@@ -45,7 +45,7 @@ export function queryString(query) {
 
 /**
  * The address is relative, so that the page works behind a proxy that adds a prefix. A browser would resolve the
- * names `.` and `..`, so the API takes them after an equals sign.
+ * names `.` and `..` as path segments, so the API takes those names as `=.` and `=..`.
  * @param {string} route
  */
 export const address = (route, /** @type {Query} */ query = {}) =>

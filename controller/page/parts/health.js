@@ -45,7 +45,7 @@ export const reasonList = reasons =>
   )
 
 /**
- * Shown outside the folded notes, because whoever replaces a disk waits for it.
+ * Shown outside the collapsed notes, because whoever replaces a disk is waiting for the copy.
  * @param {{sample: string[]}} note
  */
 const copyProgress = note => notice('info', `Copying: ${note.sample.join('; ')}`)

@@ -17,7 +17,10 @@ import { recordLink } from './record-data.js'
  * @typedef {(outcome: Child) => void} Report
  */
 
-/** Where Spring's retry topics, Spring, Kafka Connect, share groups and the Rust client name a letter's topic. */
+/**
+ * The headers that name a dead letter's original topic, as written by Spring's retry topics,
+ * Spring, Kafka Connect, share groups and the Rust client.
+ */
 const ORIGIN_HEADERS = [
   'kafka_original-topic',
   'kafka_dlt-original-topic',

@@ -14,7 +14,7 @@ import { badge, gaps } from './panel.js'
 const SHOWN = 5
 /** The requests that only a producer sends. */
 const WRITES = ['Produce', 'InitProducerId', 'AddPartitionsToTxn', 'EndTxn']
-/** For the errors that come without a message, or whose message does not name the cure. */
+/** Advice for the errors that come without a message, or whose message does not name the fix. */
 const ADVICE = new Map([
   ['MESSAGE_TOO_LARGE', "Send smaller batches, or raise the topic's max.message.bytes."],
   ['TOPIC_AUTHORIZATION_FAILED', 'No ACL allows this user the operation on the topic.'],
@@ -86,7 +86,8 @@ function verdict(rows) {
  */
 export function refusalsOf(clients, topic) {
   const rank = (/** @type {Refused} */ row) => Number(isOngoing(row.refusal)) + Number(isOngoingWrite(row))
-  // A client's refusals come by time, which would make them swap places while they go on.
+  // A client's refusals arrive sorted by time. Sort them by name, so that ongoing refusals do not
+  // keep swapping places.
   const byName = (/** @type {Api.ClientRefusal} */ a, /** @type {Api.ClientRefusal} */ b) =>
     `${a.topic} ${a.error}`.localeCompare(`${b.topic} ${b.error}`)
   return clients

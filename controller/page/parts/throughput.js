@@ -30,7 +30,7 @@ export function watchThroughput(topic) {
   })
 
   /**
-   * The newest point is unknown until it is complete, so the one before may stand in.
+   * The newest data point is null until it is complete, so fall back to the previous point.
    * @param {Field} field
    */
   const latest = field => rates.data?.[field].slice(-2).findLast(value => value !== null)

@@ -87,7 +87,7 @@ const COLUMNS = [
 ]
 
 export default function clients() {
-  // The brokers apply these before they limit their reports.
+  // The brokers apply these filters before they limit the size of their reports.
   const selection = () => ({ client_id: chosen('client_id'), user: chosen('user') })
   /** @type {import('../lib/source.js').Source<Api.ConnectedClients>} */
   const all = watch(() => get('/clients', selection()), { onEvents: false, key: () => JSON.stringify(selection()) })

@@ -84,7 +84,8 @@ const lagCard = source =>
   )
 
 /**
- * A cluster is healthy again after an election, although records are missing from it.
+ * Points to salvaged records that await a replay. The health report does not suffice, because a
+ * cluster is healthy again after an election, even if the election truncated records.
  * @param {Api.SalvageItem[]} items
  */
 function salvageNotice(items) {
@@ -122,7 +123,8 @@ export default function now() {
     const counts = matrix.data?.counts
     return [
       heading('Now', { about: nodes.quorum.data && `Cluster ${nodes.quorum.data.cluster_id}` }),
-      // A problem of the cluster may be the cause of the refusals, so it comes first.
+      // A problem of the cluster may be the cause of the refusals, so an unhealthy cluster's health
+      // card comes first.
       health.data?.healthy !== false && refusals.draw(),
       healthCard(health),
       health.data?.healthy === false && refusals.draw(),
