@@ -1,7 +1,8 @@
 //! A sole replica whose broker starts without its log directory, as when a volume is not mounted.
 //!
-//! The replica leaves the ISR like any other that has lost its log. But the partition keeps the
-//! directory on record, and so [awaits](PartitionImage::awaited_directory) it.
+//! The replica leaves the ISR like any other replica that has lost its log. But the partition keeps
+//! the directory's id in the metadata, and so [awaits](PartitionImage::awaited_directory) the
+//! directory's return.
 //!
 //! Invariant: every election ends the wait. A directory that returns during the wait therefore has
 //! every record that was ever acknowledged.
@@ -12,7 +13,7 @@ use kuorum_metadata::record::PartitionChange;
 use kuorum_metadata::rpc::RegisterRequest;
 use kuorum_protocol::{DirectoryId, PartitionIndex, TopicId};
 
-/// Whether the partition awaits its directory after this registration.
+/// Whether the partition is waiting for its sole replica's log directory after this registration.
 #[cfg_attr(feature = "mutations", without(AbsentDirectoryIsForgotten => false))]
 pub(crate) fn is_awaited(partition: &PartitionImage, request: &RegisterRequest) -> bool {
     let id = request.broker_id;
@@ -23,8 +24,9 @@ pub(crate) fn is_awaited(partition: &PartitionImage, request: &RegisterRequest) 
     partition.replicas == [id] && was_complete && partition.directory(id).is_some_and(is_absent)
 }
 
-/// Ends the wait if this registration brings the directory back. The replica rejoins the ISR if the
-/// `state` of its log shows no loss. `known` is the broker's previous registration.
+/// Ends the partition's wait for its log directory, if the broker registers with that directory
+/// again. The replica rejoins the ISR if the `state` of its log shows no loss. `known` is the
+/// broker's previous registration.
 pub(crate) fn returned(
     (topic_id, index): (TopicId, PartitionIndex),
     partition: &PartitionImage,
@@ -58,8 +60,8 @@ fn is_complete(was_absent: bool, state: LogState) -> bool {
     was_absent && state == LogState::Intact
 }
 
-/// Returns the directories to record with an election. Its leader serves the log that it has now,
-/// and reports where that is.
+/// Returns the directories to record with an election that ends the wait for a directory. The new
+/// leader serves the log that it has now, and later reports which directory holds that log.
 pub(crate) fn after_election(partition: &PartitionImage) -> Option<Vec<DirectoryId>> {
     let awaited = partition.awaited_directory();
     awaited.map(|_| vec![DirectoryId::ZERO])

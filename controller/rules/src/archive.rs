@@ -17,7 +17,7 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, 
 
 use super::{Decision, registrations};
 
-/// How many topics that were deleted without a restore point health can name.
+/// The maximum number of topics that the health report names as deleted without a restore point.
 const MAX_UNSAVED_DELETIONS: usize = 100;
 
 /// Records the URL of the objects under `prefix`, or with `None` forgets it.
@@ -36,7 +36,8 @@ pub fn reserve_point(image: &MetadataImage, sequence: u64) -> Vec<MetadataRecord
     Vec::from_iter(is_new.then(record))
 }
 
-/// Records for the event history and for health that `topics` have no complete restore point.
+/// Returns the records that tell the event history and the health report that `topics` were deleted
+/// without a complete restore point.
 pub fn note_unsaved_deletion(
     image: &MetadataImage,
     topics: Vec<String>,

@@ -455,7 +455,7 @@ pub fn unregister(
 
 /// Starts or stops draining a broker. A draining broker hands over its leaderships but stays in
 /// sync. Leadership moves only within the ISR, so the broker keeps a partition until another ISR
-/// member can lead it, and has the records that were acknowledged with `acks=1`.
+/// member can lead the partition and has the records that were acknowledged with `acks=1`.
 pub fn drain(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -512,7 +512,8 @@ pub fn assign_directories(
         if !broker.directories.contains(directory) {
             cause = Some("log directory offline");
         } else if partition.directory(id) == Some(DirectoryId::LOST) {
-            // The partition may have no other replica that can lead.
+            // The directory is back online, so hold an election: the partition may have no other
+            // replica that can lead.
             cause = cause.or(Some("log directory online"));
         }
         let mut directories = partition.directories.clone();

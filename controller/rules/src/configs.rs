@@ -40,8 +40,8 @@ pub fn alter(image: &MetadataImage, request: &AlterConfigs) -> Decision<Vec<Alte
     record(image, changes, request.validate_only)
 }
 
-/// Replaces all configs of each resource with the given values. Of the cluster's defaults, those
-/// that Kafka cannot hold stay unless the request names them.
+/// Replaces all configs of each resource with the given values. A cluster default that Kafka cannot
+/// set dynamically is kept, unless the request names it.
 pub fn replace(
     image: &MetadataImage,
     request: &ReplaceConfigs,
@@ -134,7 +134,7 @@ fn check_cross_key_constraints(
     Ok(())
 }
 
-/// Refuses a change after which no client could connect, not even to undo it.
+/// Refuses a change after which no client could connect, not even to undo the change.
 fn check_connection_limit(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -159,7 +159,8 @@ fn check_connection_limit(
     Ok(())
 }
 
-/// Refuses the settings that older releases do not know, until no rollback to them is possible.
+/// Refuses the settings that older releases do not know, until no rollback to those releases is
+/// possible.
 fn check_level(image: &MetadataImage, values: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let levels = [
         (group::ORDERING, INTEGRITY_LEVEL),
@@ -308,11 +309,12 @@ fn replaced(
     Ok(wanted)
 }
 
-/// Returns the cluster's defaults that stay although a request to replace them omits them: those
-/// that Kafka cannot hold, which a tool for Kafka does not know that it must repeat.
+/// Returns the cluster defaults to keep although an AlterConfigs request omits them. These are the
+/// settings that Kafka cannot set dynamically, so a tool written for Kafka does not know that it
+/// must repeat them.
 ///
-/// Kafka refuses a request for such settings, so its sender has never seen it remove the others.
-/// If the request has no other setting, it is therefore refused instead of removing any.
+/// A request that names only such settings is refused if it would remove other defaults. Kafka
+/// always refuses that request, so the sender cannot be expecting any default to be removed.
 fn kept_defaults(image: &MetadataImage, values: &[(String, Option<String>)]) -> Wanted {
     let keys = values.iter().filter_map(|(name, _)| cluster_key(name));
     let named: Vec<&str> = keys.map(|key| key.name).collect();

@@ -31,7 +31,8 @@ pub enum Eligibility {
     /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
     /// The broker is active, but this replica has an [`Impairment`] or could not commit as the
-    /// leader, or the broker is slow to apply the metadata. It yields even to one being drained.
+    /// leader, or the broker is slow to apply the metadata. An election prefers even a replica on a
+    /// draining broker to this replica.
     Impaired,
     /// Like `Impaired`, but followers cannot catch up with this replica, so it also yields to
     /// members of the ELR.
@@ -191,9 +192,9 @@ pub fn elect(
     unchanged(None)
 }
 
-/// Returns a partition's leader if replacing it is a planned change, which waits until the
-/// successor has the records that were acknowledged with `acks=1`. A leader that is gone or
-/// impaired is replaced at once, because its followers may never get them.
+/// Returns a partition's leader if replacing that leader is a planned change. A planned change
+/// waits until the successor has the records that were acknowledged with `acks=1`. A leader that is
+/// gone or impaired is replaced at once, because its followers may never get those records.
 pub(super) fn awaited_leader(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -217,8 +218,9 @@ pub(super) fn may_take_over(
     successor: BrokerId,
 ) -> bool {
     awaited_leader(image, soft, key, partition).is_none_or(|leader| {
-        // A broker that is stuck on old metadata may never learn of its epoch. Replacing it is then
-        // the only way to make the partition available.
+        // A leader that is stuck on old metadata may never learn its new leader epoch, so its
+        // report counts even with an old epoch. Replacing that leader is the only way to make the
+        // partition available.
         let named = soft.holds.successors(leader, key).filter(|named| {
             named.leader_epoch == partition.leader_epoch || soft.impairments().lags_metadata(leader)
         });
@@ -229,8 +231,8 @@ pub(super) fn may_take_over(
 /// Delays the change of leader in `elected` until its successor [may take over](may_take_over).
 /// `kept` is the `partition` with only the replicas among which the election was held.
 ///
-/// Meanwhile the leader stays, and the rest of the election takes effect. Returns `None` if that is
-/// impossible, because the leader is not among the kept replicas.
+/// Meanwhile the leader stays, and the rest of the election takes effect. Returns `None` if the
+/// leader cannot stay, because it is not among the kept replicas.
 pub(super) fn await_successor(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -546,7 +548,8 @@ pub(super) fn rank(
         {
             Eligibility::Suspect
         }
-        // It would learn late that it leads. A leader knows that already, and need not hand over.
+        // A broker that lags behind the metadata would learn late that it was elected. The current
+        // leader already knows that it leads, so it need not hand over.
         None if partition.leader != Some(replica) && soft.impairments().lags_metadata(replica) => {
             Eligibility::Impaired
         }

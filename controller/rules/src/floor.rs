@@ -1,8 +1,9 @@
-//! The floor for topics: the fewest replicas, and the weakest `min.insync.replicas` and durability
-//! that a client may ask for.
+//! The floor (lower limits) for topics: the fewest replicas, and the weakest `min.insync.replicas`
+//! and durability that a client may ask for.
 //!
-//! Invariant: only what a request makes weaker is checked, so a topic that is below the floor can
-//! still be changed in other ways. Mirrors and restores copy existing topics, and are not checked.
+//! Invariant: only the values that a request weakens are checked, so a topic that is below the
+//! floor can still be changed in other ways. Mirrors and restores copy existing topics, and are not
+//! checked.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +72,7 @@ pub(super) fn check_changes(
     }
     let mut changed = image.clone();
     changed.apply_records(image.offset(), changes);
-    // No topic has the empty name, so it gets the defaults.
+    // No topic has the empty name, so looking up that name returns the defaults.
     let subject = topic.unwrap_or_default();
     let checked = SETTINGS.into_iter().try_for_each(|name| {
         let [before, after] = [image, &changed].map(|image| {
@@ -94,7 +95,7 @@ fn check_replica_count(image: &MetadataImage, replicas: usize) -> Result<(), Str
     check(image, MIN_ISR, &replicas).map_err(|why| format!("with {replicas} replica(s), {why}"))
 }
 
-/// Compares a value with its floor, whichever topic it is for.
+/// Compares a value with the floor for the setting `name`, without regard to exempt topics.
 fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
     let key = format!("{PREFIX}{name}");
     match image.cluster_value(&key) {
@@ -105,8 +106,9 @@ fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
     }
 }
 
-/// Turns a failed check into a refusal, unless `topic` has no floor. `None` stands for the
-/// defaults. Any topic may inherit those, so they have no floor only if every name is exempt.
+/// Turns a failed check into a refusal, unless `topic` is exempt from the floor. `None` stands for
+/// the cluster's defaults. Any topic may inherit the defaults, so they are exempt only if every
+/// topic name is exempt.
 fn unless_exempt(
     image: &MetadataImage,
     topic: Option<&str>,

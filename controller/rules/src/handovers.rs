@@ -1,8 +1,10 @@
-//! Planned changes of leader: preferred elections, drains, shutdowns and reassignments. The leader
-//! is asked to hold `acks=1` writes, and the change follows when it has named the successor.
+//! Planned changes of leader: preferred elections, drains, shutdowns and reassignments. The
+//! controller asks the leader to hold (delay) `acks=1` writes, and changes the leader once the
+//! leader reports that the successor has caught up.
 //!
 //! Invariant: every change that `election::await_successor` delays leads to a hold. The holds are
-//! therefore derived from the same rules, by running them as if no leader were awaited.
+//! therefore derived from the same rules, by running them as if no change had to wait for a
+//! leader's report.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,8 @@ pub use super::holds::ELECTION_WAIT;
 use super::unverified::Key;
 use super::{Decision, Random, leaders, reassignment};
 
-/// The changes of leader that a command waits for before it is decided.
+/// The changes of leader that a command will make. The command is decided only after waiting for
+/// the successors to catch up.
 #[derive(Debug)]
 #[must_use = "the leaders hold writes until `finish`"]
 pub struct PendingCommand {
@@ -29,8 +32,9 @@ pub struct PendingCommand {
 }
 
 impl PendingCommand {
-    /// Asks the leaders that `command` would replace to hold. Returns `None` if there are none.
-    /// Otherwise decide the command once it [is ready](Self::is_ready), or after [`ELECTION_WAIT`].
+    /// Asks the leaders that `command` would replace to hold `acks=1` writes. Returns `None` if the
+    /// command replaces no leader. Otherwise the caller must decide the command once it [is
+    /// ready](Self::is_ready), or after [`ELECTION_WAIT`].
     pub fn begin(
         image: &MetadataImage,
         soft: &mut Heartbeats,
@@ -57,7 +61,7 @@ impl PendingCommand {
         });
         let pending = Self {
             changes: changes.collect(),
-            // The holds must outlast the wait, even on a busy controller.
+            // The holds must outlast the command's wait for successors, even on a busy controller.
             until: now.monotonic + 2 * ELECTION_WAIT,
         };
         for (key, leader, _) in &pending.changes {
@@ -76,8 +80,8 @@ impl PendingCommand {
         })
     }
 
-    /// Ends the command's holds, except those that a drain or a reassignment still needs. `image`
-    /// must include the command's records.
+    /// Ends the command's holds, except the holds that a drain or a reassignment still needs.
+    /// `image` must include the command's records.
     pub fn finish(self, image: &MetadataImage, soft: &mut Heartbeats) {
         for (key, leader, _) in self.changes {
             soft.holds.end_command(leader, key, self.until);
@@ -86,8 +90,8 @@ impl PendingCommand {
     }
 }
 
-/// Asks for the holds that drains, shutdowns and reassignments need. Call this whenever
-/// [`tick`](super::tick::tick) has nothing left to decide.
+/// Asks leaders to hold `acks=1` writes wherever a drain, a shutdown or a reassignment needs a
+/// hold. Call this whenever [`tick`](super::tick::tick) has nothing left to decide.
 pub fn review_all(image: &MetadataImage, soft: &mut Heartbeats) {
     let brokers = image.brokers().map(|broker| broker.id);
     let active: BTreeSet<BrokerId> = brokers
@@ -100,7 +104,8 @@ pub fn review_all(image: &MetadataImage, soft: &mut Heartbeats) {
     }
 }
 
-/// Asks a partition's leader to hold, if a drain, a shutdown or a reassignment waits for that.
+/// Asks a partition's leader to hold `acks=1` writes, if a drain, a shutdown or a reassignment is
+/// waiting to replace that leader.
 pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let Some((topic, partition)) = find(image, key) else {
         return;
@@ -112,8 +117,8 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let is_available = |replica: &BrokerId| {
         election::replica_eligibility(image, partition, *replica, of_broker).is_electable()
     };
-    // A leader that is about to stop holds even for a follower outside the ISR, which could never
-    // catch up otherwise.
+    // A leader that is about to stop holds its writes even for a follower outside the ISR, which
+    // could never catch up otherwise.
     let is_required = match of_broker(leader) {
         Eligibility::Leaving => partition.replicas.iter().any(is_available),
         _ => without_waiting(soft, |soft| {
@@ -126,8 +131,8 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     }
 }
 
-/// Extends the `decision` about a heartbeat with the changes whose successors it has reported, and
-/// with the holds that remain.
+/// Extends the `decision` about a heartbeat with the changes of leader whose successors the
+/// heartbeat reports as caught up, and with the holds that are still needed.
 pub(super) fn advance(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -160,8 +165,8 @@ pub(super) fn advance(
     decision
 }
 
-/// Returns the records that take a partition from `broker` if that is due, and applies them to
-/// `image`.
+/// Returns the records that move a partition's leadership away from `broker`, if that move is due,
+/// and applies the records to `image`.
 fn hand_over(
     image: &mut MetadataImage,
     soft: &Heartbeats,
@@ -211,8 +216,9 @@ fn next_change(
     )
 }
 
-/// Returns the automatic returns from `broker` whose successors have arrived. The others back off
-/// once they have waited for [`ELECTION_WAIT`].
+/// Returns the records that move leadership from `broker` back to the preferred leaders that have
+/// caught up. An election whose preferred leader has not caught up within [`ELECTION_WAIT`] is
+/// retried after a backoff.
 fn return_leaders(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -243,7 +249,8 @@ fn return_leaders(
                 soft.holds.count_postponed_return();
             }
             Ok(_) => {}
-            // The preferred leader has fallen out of sync or is impaired, so holding is pointless.
+            // The preferred leader has fallen out of sync or is impaired, so holding writes is
+            // pointless.
             Err(_) => pending.postpone(now),
         }
         true
@@ -252,7 +259,7 @@ fn return_leaders(
     records
 }
 
-/// Runs `rule` as if no leader were awaited.
+/// Runs `rule` as if no change of leader had to wait for the successor to catch up.
 fn without_waiting<R>(soft: &mut Heartbeats, rule: impl FnOnce(&Heartbeats) -> R) -> R {
     let holds = std::mem::take(&mut soft.holds);
     let result = rule(soft);

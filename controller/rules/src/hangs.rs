@@ -1,7 +1,9 @@
-//! Decides what follows from a hung disk, by comparing it with the disks of the other replicas.
+//! Decides what follows from a hung disk, by comparing that disk with the disks of the other
+//! replicas.
 //!
-//! Invariant: a hung replica loses a role only on evidence that another ISR member syncs in time. An
-//! idle disk is no such evidence, so brokers are asked to sync theirs while any disk is late.
+//! Invariant: a replica on a hung disk loses its leadership or ISR membership only on evidence that
+//! another ISR member syncs in time. An idle disk is no such evidence, so brokers are asked to sync
+//! their idle disks while any disk is late.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +44,8 @@ impl Hangs {
         self.verdicts != earlier || (!earlier.is_empty() && before.as_ref() != Some(statuses))
     }
 
-    /// Returns `None` while the other disks have shown nothing.
+    /// Returns the verdict on a hung directory, or `None` while the other disks have not shown
+    /// whether they sync in time.
     #[cfg_attr(feature = "mutations", without(
         HungDiskAlwaysYields => Some(HangVerdict::Dispensable)
     ))]
@@ -52,7 +55,8 @@ impl Hangs {
         broker: BrokerId,
         directory: DirectoryId,
     ) -> Option<HangVerdict> {
-        // An older leader would go on waiting for a hung follower whose directory is online.
+        // A leader of an older release would keep waiting for a hung follower whose directory is
+        // online, so the directory must go offline.
         let is_older =
             |(id, statuses): (&BrokerId, &Statuses)| statuses.is_empty() && image.is_active(*id);
         if self.statuses.iter().any(is_older) {
@@ -74,7 +78,7 @@ impl Hangs {
         is_shared.then_some(HangVerdict::Shared)
     }
 
-    /// Whether some partition would have too few members that sync in time without `directory`.
+    /// Whether some partition would have too few ISR members that sync in time without `directory`.
     fn is_needed(&self, image: &MetadataImage, broker: BrokerId, directory: DirectoryId) -> bool {
         image.partitions().any(|(topic, _, partition)| {
             partition.isr.contains(&broker)
@@ -94,7 +98,8 @@ impl Hangs {
         partition.isr.iter().filter(is_in_time).count()
     }
 
-    /// Whether `replica` is on a hung disk that stays online, and another member could lead instead.
+    /// Whether `replica` is on a hung disk that stays online, and another ISR member could lead
+    /// instead.
     pub(super) fn yields(
         &self,
         image: &MetadataImage,

@@ -55,8 +55,8 @@ struct Contact {
     /// When the broker last contacted this controller. If it has not done so since this controller
     /// became active, the start of its first session.
     last_heard: Monotonic,
-    /// When the extra session began that the broker got after a stall of this controller, if it has
-    /// been silent since.
+    /// The start of the extra session that the broker was granted after this controller stalled.
+    /// Set only while the broker has sent no heartbeat since.
     extra_session: Option<Monotonic>,
     /// Whether the broker has contacted this controller since this controller became active.
     heard: bool,
@@ -238,8 +238,9 @@ impl Heartbeats {
     }
 
     /// Extends all sessions by `stall`, the time during which this controller could not receive
-    /// heartbeats. The cause may have stopped the brokers too, so each also gets a full session
-    /// from now. It gets that once per silence, or repeated stalls would keep a dead broker unfenced.
+    /// heartbeats. The stall's cause may have stopped the brokers too, so each broker also gets a
+    /// full session from now. A broker gets only one such session between two heartbeats, because
+    /// otherwise repeated stalls would keep a dead broker unfenced.
     #[cfg_attr(feature = "mutations", without(
         StallGrantsNoSession => after self.brokers.values_mut().for_each(|it| it.extra_session = None)
     ))]

@@ -1,9 +1,11 @@
-//! The active controller's view of the partitions whose leaders hold `acks=1` writes for a planned
-//! change, and of the successors that those leaders have named.
+//! The active controller's view of the partitions whose leaders hold (delay) `acks=1` writes for a
+//! planned change of leader, and of the successors: the followers that those leaders have reported
+//! as caught up.
 //!
-//! Invariant: a successor counts only while its leader is certain to hold. It was reported in
-//! response to what was then the latest request, that request is recent, and every reply since has
-//! asked for the hold. Nothing here is persisted, so a newly active controller asks again.
+//! Invariant: a successor counts only while its leader is certain to be holding writes. That
+//! requires three things: the leader's report answered what was then the latest request, that
+//! request is recent, and every heartbeat reply since has asked for the hold. Nothing here is
+//! persisted, so a newly active controller asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,17 +16,20 @@ use kuorum_protocol::{BrokerId, ControllerEpoch, LeaderEpoch, Monotonic, Partiti
 
 use super::unverified::Key;
 
-/// How long an election waits for its successor. After that, a preferred election backs off, and
-/// any other change takes an equally suitable replica that has arrived.
+/// How long an election waits for the intended successor to catch up. After this time, a preferred
+/// election backs off, and any other change elects an equally suitable replica that has caught up.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(1);
-/// How long after a request the report about it counts. A broker that hears no more holds for at
-/// least five seconds, which leaves three to commit the election.
+/// How long after a hold request the broker's report about that request stays valid. A broker that
+/// hears no more from the controller holds writes for at least five seconds, which leaves three
+/// seconds to commit the election.
 const REPORT_LIFETIME: Duration = Duration::from_secs(2);
-/// The bounds of the pause between two attempts of an automatic return. Each holds writes.
+/// The bounds of the backoff between two attempts of an automatic preferred election. The backoff
+/// is needed because each attempt delays `acks=1` writes.
 const MIN_RETURN_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_RETURN_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The holds of all brokers. The default value waits for no broker.
+/// The holds of all brokers. With the default value, no change of leader waits for a broker's
+/// report.
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
     leaders: BTreeMap<BrokerId, Leader>,
@@ -36,16 +41,18 @@ pub struct Holds {
 
 #[derive(Clone, Debug, Default)]
 struct Leader {
-    /// Whether planned changes wait for this broker. Older brokers cannot hold.
+    /// Whether planned changes wait for this broker's report. Brokers of older releases cannot hold
+    /// writes.
     is_awaited: bool,
-    /// The partitions that a drain, a shutdown or a reassignment is about to take from it.
+    /// The partitions that a drain, a shutdown or a reassignment is about to take from this leader.
     required: BTreeSet<Key>,
-    /// The partitions that a command is about to take from it, each with the end of the wait.
+    /// The partitions that a command is about to take from this leader, each with the time at which
+    /// the command stops waiting.
     commanded: BTreeMap<Key, Monotonic>,
     returns: BTreeMap<Key, Return>,
-    /// The latest request, and when it was sent.
+    /// The latest hold request, and when it was sent.
     request: Option<(HoldRequestId, Monotonic)>,
-    /// The partitions in that request, each with the start of its hold.
+    /// The partitions in the latest hold request, each with the start of its hold.
     held: BTreeMap<Key, Monotonic>,
     successors: BTreeMap<Key, Successors>,
     successors_expire: Monotonic,
@@ -57,7 +64,7 @@ struct Leader {
 pub(super) struct Return {
     pub leader_epoch: LeaderEpoch,
     pub preferred: BrokerId,
-    /// From this time on, the leader is asked to hold.
+    /// From this time on, the leader is asked to hold `acks=1` writes.
     pub due: Monotonic,
     backoff: Duration,
 }
@@ -70,8 +77,8 @@ impl Return {
 }
 
 impl Holds {
-    /// Returns the state of a newly active controller. It waits for every unfenced broker, until a
-    /// heartbeat shows that the broker cannot hold.
+    /// Returns the state of a newly active controller. Planned changes wait for the report of every
+    /// unfenced broker, until a heartbeat shows that the broker cannot hold writes.
     pub(super) fn after_activation(image: &MetadataImage) -> Self {
         let awaited = Leader {
             is_awaited: true,
@@ -108,7 +115,7 @@ impl Holds {
         self.expire(now);
     }
 
-    /// Forgets the successors whose leaders may have stopped holding. Call this before any
+    /// Forgets the successors whose leaders may have stopped holding writes. Call this before any
     /// decision.
     pub fn expire(&mut self, now: Monotonic) {
         for leader in self.leaders.values_mut() {
@@ -118,7 +125,7 @@ impl Holds {
         }
     }
 
-    /// Returns the id and the partitions of the request in the reply to a broker's heartbeat.
+    /// Returns the id and the partitions of the hold request in the reply to a broker's heartbeat.
     pub(super) fn next_request(
         &mut self,
         broker: BrokerId,
@@ -158,7 +165,8 @@ impl Holds {
         self.leaders.get(&broker)?.successors.get(&key)
     }
 
-    /// Whether `broker` had held a partition for [`ELECTION_WAIT`] at its latest heartbeat.
+    /// Whether `broker` had held a partition's writes for [`ELECTION_WAIT`] at its latest
+    /// heartbeat.
     pub(super) fn is_overdue(&self, broker: BrokerId, key: Key) -> bool {
         self.leaders.get(&broker).is_some_and(|leader| {
             let since = leader.held.get(&key);
@@ -166,7 +174,9 @@ impl Holds {
         })
     }
 
-    /// Returns the leader that is to hold `key`, and has it prompted unless it already does.
+    /// Returns the state of `broker`, which is about to be asked to hold the writes of partition
+    /// `key`. Unless the broker already holds them, it is also prompted to send a heartbeat at
+    /// once.
     fn asking(&mut self, broker: BrokerId, key: Key) -> &mut Leader {
         let leader = self.leaders.entry(broker).or_default();
         if !leader.held.contains_key(&key) {
@@ -175,7 +185,7 @@ impl Holds {
         leader
     }
 
-    /// Asks `broker` to hold a partition until [`Self::take_required`].
+    /// Asks `broker` to hold a partition's writes until [`Self::take_required`] is called.
     pub(super) fn require(&mut self, broker: BrokerId, key: Key) {
         self.asking(broker, key).required.insert(key);
     }
@@ -184,7 +194,7 @@ impl Holds {
         std::mem::take(&mut self.leaders.entry(broker).or_default().required)
     }
 
-    /// Asks `broker` to hold a partition for a command, at most `until` the given time.
+    /// Asks `broker` to hold a partition's writes for a command, at most `until` the given time.
     pub(super) fn begin_command(&mut self, broker: BrokerId, key: Key, until: Monotonic) {
         self.asking(broker, key).commanded.insert(key, until);
     }
@@ -197,7 +207,8 @@ impl Holds {
         }
     }
 
-    /// Plans an automatic return from `broker`. Returns `false` if it is planned already.
+    /// Schedules an automatic preferred election that moves leadership away from `broker`. Returns
+    /// `false` if that election is already scheduled.
     pub(super) fn plan_return(
         &mut self,
         broker: BrokerId,
@@ -225,7 +236,7 @@ impl Holds {
         &mut self.leaders.entry(broker).or_default().returns
     }
 
-    /// Whether an automatic return has yet to succeed.
+    /// Whether an automatic preferred election has yet to succeed.
     pub fn has_returns(&self) -> bool {
         (self.leaders.values()).any(|leader| !leader.returns.is_empty())
     }
@@ -234,12 +245,13 @@ impl Holds {
         self.postponed_returns += 1;
     }
 
-    /// Returns how many automatic returns have backed off since the previous call.
+    /// Returns how many automatic preferred elections have backed off since the previous call.
     pub fn take_postponed_returns(&mut self) -> usize {
         std::mem::take(&mut self.postponed_returns)
     }
 
-    /// Returns the brokers that should send a heartbeat at once, because its reply has a new hold.
+    /// Returns the brokers that should send a heartbeat at once, because the reply will ask them
+    /// for a new hold.
     pub fn take_prompts(&mut self) -> BTreeSet<BrokerId> {
         std::mem::take(&mut self.to_prompt)
     }

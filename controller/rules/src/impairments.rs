@@ -2,7 +2,7 @@
 //! replica hands over its leadership, and leads only as a last resort.
 //!
 //! Invariant: nothing here is persisted. Every heartbeat repeats the broker's whole condition, so a
-//! newly active controller learns it again.
+//! newly active controller learns the conditions again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +35,7 @@ const METADATA_LAG: Duration = Duration::from_secs(5);
 pub enum Impairment {
     /// Its broker is cut off from the others, or none of the other replicas can reach it.
     Unreachable,
-    /// Its disk is hung, and that of another ISR member syncs in time.
+    /// The replica's disk is hung, and the disk of another ISR member syncs in time.
     Hung,
     Damaged,
     Full,
@@ -64,7 +64,8 @@ pub struct Impairments {
     links: Links,
     pub(super) hangs: Hangs,
     pub(super) stalls: Stalls,
-    /// For each broker, a metadata offset that it has yet to apply, and when that was the newest.
+    /// For each broker, a metadata offset that the broker has yet to apply, and the time at which
+    /// that offset was the newest.
     unapplied: BTreeMap<BrokerId, (i64, Monotonic)>,
     lagging: BTreeSet<BrokerId>,
     /// The brokers that may have an impaired replica.
@@ -129,7 +130,8 @@ impl Impairments {
         self.lagging.contains(&broker)
     }
 
-    /// Returns the leaders that have recently handed over because they could not commit.
+    /// Returns the leaders that have recently given up leadership because they could not commit
+    /// records.
     pub fn stalls(&self) -> &Stalls {
         &self.stalls
     }
@@ -185,8 +187,8 @@ impl Impairments {
             || others.peek().is_some() && others.all(|id| down.contains(&(*id, replica)))
     }
 
-    /// Whether `follower` may get none of a partition's records although `leader` is sound: its link
-    /// is busy with other partitions, or its own disk is hung.
+    /// Whether `follower` may get none of a partition's records although `leader` is healthy: the
+    /// link between them is busy with other partitions, or the follower's own disk is hung.
     pub(super) fn explains_stall(
         &self,
         partition: &PartitionImage,

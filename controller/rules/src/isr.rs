@@ -24,7 +24,8 @@ use super::{Decision, handovers, reassignment, registrations};
 /// Handles AlterPartition, in which a partition leader proposes new ISRs. Each partition's change
 /// is accepted or rejected independently. An accepted change increments the partition epoch but not
 /// the leader epoch. A proposal that changes nothing gets the partition's current state in
-/// response. A leader that would be left alone may be [replaced](super::stalls) instead.
+/// response. A leader that would be left as the only ISR member may be [replaced](super::stalls)
+/// instead.
 pub fn alter_partition(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -114,9 +115,10 @@ fn decide(
     Ok(Some(change))
 }
 
-/// Returns the election that replaces a valid `proposal`, if that would leave a stalled leader alone
-/// and below `min.insync.replicas` while a follower could lead. Unless a follower explains the stall,
-/// the fault is more likely the leader's, as on a link that drops only large packets.
+/// Returns an election to hold instead of accepting a valid `proposal`, if the proposal would leave
+/// a stalled leader alone in the ISR and below `min.insync.replicas` while a follower could lead.
+/// Unless a follower's condition explains the stall, the fault is more likely the leader's, as on a
+/// link that drops only large packets.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
 fn hand_over(
     image: &MetadataImage,

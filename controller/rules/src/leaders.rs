@@ -89,7 +89,8 @@ fn preferred(
     Ok(change)
 }
 
-/// Returns the change that elects the preferred leader, whether or not it may take over yet.
+/// Returns the change that elects the preferred leader, whether or not that replica may take over
+/// yet.
 pub(super) fn preferred_change(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -178,7 +179,8 @@ fn unclean(
 
 /// Moves leadership back to the preferred leader, where that broker can be elected, in at most
 /// `limit` partitions. Returns the metadata records for this, and the number of partitions whose
-/// leader changes. Where the leader must hold first, the change follows with one of its heartbeats.
+/// leader changes. If the current leader must first hold its `acks=1` writes, the change is made
+/// later, on one of that leader's heartbeats.
 pub fn rebalance(image: &MetadataImage, soft: &mut Heartbeats, limit: usize) -> Decision<usize> {
     rebalance_to(image, soft, |_| true, limit)
 }

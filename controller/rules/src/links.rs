@@ -1,8 +1,10 @@
-//! Decides from the brokers' reports which links between them are down, and whose fault that is.
+//! Decides from the brokers' reports which links between them are down, and which broker is at
+//! fault.
 //!
-//! Invariant: a link counts as down only if its target was running while it did not answer. A dead
-//! or paused broker is left to its session timeout. Links that fail or recover at about the same time
-//! count as doing so together, or the order of the heartbeats would decide who is at fault.
+//! Invariant: a link counts as down only if its target was running at the time when it did not
+//! answer. A dead or paused broker is left to its session timeout. Links that fail or recover at
+//! about the same time count as doing so together, because otherwise the order of the heartbeats
+//! would decide who is at fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,9 +21,9 @@ const HOLD_DOWN: Duration = Duration::from_secs(5);
 enum Link {
     Reported,
     TargetHeard(Monotonic),
-    /// The link was last reported at this time.
+    /// The link was last reported as down at this time.
     Down(Monotonic),
-    /// The link is no longer reported. It was down at this time.
+    /// The link is no longer reported as down. It was still down at this time.
     Withdrawn(Monotonic),
 }
 
@@ -34,10 +36,11 @@ pub struct Links {
 }
 
 impl Links {
-    /// Handles a heartbeat of `sender`. Returns whether a link or a broker's blame has changed.
+    /// Handles a heartbeat of `sender`. Returns whether the state of a link, or the set of brokers
+    /// at fault, has changed.
     ///
     /// A broker `is_saturated` if a follower fetches from it as much as the link carries. Probes
-    /// queue behind those records, so their timeouts are not held against it.
+    /// queue behind those records, so a probe's timeout does not count as a fault of that broker.
     pub(super) fn heard(
         &mut self,
         sender: BrokerId,

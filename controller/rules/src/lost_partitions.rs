@@ -1,7 +1,7 @@
 //! Brings partitions back from a restore point after all their replicas have lost their logs.
 //!
-//! Invariant: only an operator starts this, and it changes no partition of which a replica may
-//! still have records.
+//! Invariant: only an operator starts such a restore, and the restore changes no partition of which
+//! a replica may still have records.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,8 @@ pub fn is_restorable(
         && (topic.name == TRANSACTION_STATE || image.topic_archive(&topic.name).enabled)
 }
 
-/// Returns the replica that would load a partition, if every replica has lost its log.
+/// Returns the replica that would load a partition from the archive, if every replica has lost its
+/// log.
 fn new_leader(image: &MetadataImage, partition: &PartitionImage) -> Option<BrokerId> {
     manual_unclean_candidate(image, partition).filter(|_| is_lost(partition))
 }
@@ -53,7 +54,8 @@ pub fn topics(image: &MetadataImage) -> BTreeSet<TopicId> {
     lost.map(|(topic, _, _)| topic.id).collect()
 }
 
-/// Elects a leader for each restorable partition that `archived` has, and makes it load that.
+/// Elects a leader for each restorable partition that `archived` has, and makes the leader load the
+/// partition's archived records.
 pub fn restore(
     image: &MetadataImage,
     point: &SourcePoint,
@@ -75,7 +77,7 @@ pub fn restore(
                      so that all partitions come from one point"
                 ));
             } else if !is_restorable(image, topic, partition) {
-                // Health offers an unclean election for it.
+                // Skip the partition. The health report suggests an unclean election for it.
             } else if topic.name == TRANSACTION_STATE {
                 records.extend(election(image, topic.id, index, partition));
             } else if let Some(saved) = saved.and_then(|saved| saved.partitions.get(index as usize))

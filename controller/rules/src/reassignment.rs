@@ -140,8 +140,9 @@ fn check_sound_copy(
     Ok(())
 }
 
-/// Whether only damaged replicas would remain, while a running one that may have their missing
-/// records is dropped. A replica that is down can be dropped, or its loss would block the repair.
+/// Whether the reassignment would keep only damaged replicas, and drop a running replica that may
+/// have the records they lack. A replica that is down may be dropped, because otherwise losing its
+/// broker would block the repair.
 fn drops_repair_source(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -309,8 +310,8 @@ fn cancel(
 
 /// Completes the partition's reassignment if all target replicas are in sync once `change` is
 /// applied. In that case it extends `change` to remove the old replicas, and to elect a new leader
-/// if the current one is among them, which [waits](election::await_successor) for the successor.
-/// Returns whether the reassignment completed.
+/// if the current leader is among them. That election [waits](election::await_successor) for the
+/// successor to catch up. Returns whether the reassignment completed.
 pub(super) fn complete(
     image: &MetadataImage,
     soft: &Heartbeats,

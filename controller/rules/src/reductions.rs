@@ -1,7 +1,9 @@
-//! Holds up a reassignment that leaves one replica, until its broker has read that replica.
+//! Delays a reassignment that leaves only one replica, until that replica's broker has read the
+//! whole log to check it for damage.
 //!
-//! Damage that nobody has read yet could not be repaired once the other replicas are gone. A
-//! replica that the reassignment adds was checked while it was copied, and two can repair each other.
+//! Undetected damage could not be repaired once the other replicas are gone. No check is needed for
+//! a replica that the reassignment adds, because it was checked while it was copied, or if two
+//! replicas remain, because they can repair each other.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +16,7 @@ use super::heartbeats::Heartbeats;
 /// One replica of a partition.
 pub type Replica = (TopicId, PartitionIndex, BrokerId);
 
-/// Returns the replicas that must be read before their reassignments can complete.
+/// Returns the replicas that must be checked for damage before their reassignments can complete.
 pub fn to_check(image: &MetadataImage, soft: &Heartbeats) -> BTreeSet<Replica> {
     let partitions = image.partitions();
     let replicas = partitions.filter_map(|(topic, index, partition)| {
@@ -23,7 +25,8 @@ pub fn to_check(image: &MetadataImage, soft: &Heartbeats) -> BTreeSet<Replica> {
     replicas.collect()
 }
 
-/// Whether the partition's reassignment waits for a check.
+/// Whether the partition's reassignment waits until its one remaining replica has been checked for
+/// damage.
 #[cfg_attr(feature = "mutations", without(LastReplicaUnchecked => false))]
 pub(crate) fn awaits_check(
     image: &MetadataImage,
@@ -64,7 +67,8 @@ fn last_replica(
 }
 
 impl Heartbeats {
-    /// Sets the replicas that were read without damage. Until the first call, none is waited for.
+    /// Sets the replicas that were read in full and had no damage. Until `set_checked` is first
+    /// called, no reassignment waits for such a check.
     pub fn set_checked(&mut self, replicas: BTreeSet<Replica>) {
         self.checked = Some(replicas);
     }

@@ -65,7 +65,7 @@ impl<'a> Candidates<'a> {
             .filter(is_ready)
             .filter_map(report)
             .collect();
-        // The first of several equal logs is elected.
+        // If several logs are equal, the first is elected, so put the most suitable replicas first.
         reports.sort_by_key(|(id, _)| {
             let of_broker = |id| soft.eligibility(image, id);
             election::rank(image, soft, key, partition, *id, of_broker)

@@ -294,7 +294,8 @@ pub fn offsets_restored(
     }
 }
 
-/// Returns the records that make every restored topic bring its records back to its replicas.
+/// Returns the metadata records that make the replicas of every restored topic download their older
+/// records from the archive.
 pub fn begin_refills(image: &MetadataImage) -> Vec<MetadataRecord> {
     let restores = image.topic_restores();
     let idle = restores.filter(|restore| !restore.refills && image.supports_refills());
@@ -334,7 +335,8 @@ fn sum_by_broker(sizes: impl IntoIterator<Item = (BrokerId, u64)>) -> BTreeMap<B
     sums
 }
 
-/// Returns the size of a restored partition's chunks, unless tiering leaves them in the archive.
+/// Returns the size of a restored partition's chunks, unless tiering leaves the chunks in the
+/// archive.
 pub fn refill_bytes(image: &MetadataImage, topic: &TopicImage, index: PartitionIndex) -> u64 {
     let log = image.remote_log(topic.id, index);
     let log = log.filter(|_| !image.topic_archive(&topic.name).tiering);
@@ -444,7 +446,8 @@ impl ArchivedTopic {
 }
 
 impl ArchivedPartition {
-    /// Returns the records that make a leader load this. If `tiered`, it skips the chunks at first.
+    /// Returns the metadata records that make a leader load this partition from the archive. If
+    /// `tiered`, the leader does not download the chunks at first.
     pub(super) fn records(
         &self,
         topic_id: TopicId,

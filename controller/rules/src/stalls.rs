@@ -1,7 +1,8 @@
 //! Remembers the leaders that were replaced because their records reached no running follower.
 //!
 //! Invariant: a partition is handed over again only after its high watermark has advanced, so a
-//! fault that no leader can avoid ends in a smaller ISR. Nothing here is persisted.
+//! fault that affects every leader shrinks the ISR instead of moving the leadership forever.
+//! Nothing here is persisted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +12,9 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Offset};
 
 use super::unverified::Key;
 
-/// How long a stall is remembered. Only leading again shows whether the fault is gone, and that can
-/// stop writes for `replica.lag.time.max.ms`, so it is tried rarely.
+/// How long a stall is remembered. The only way to learn whether the fault is gone is to let the
+/// broker lead again. That attempt can stop writes for `replica.lag.time.max.ms`, so it is made
+/// rarely.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -32,7 +34,8 @@ pub struct Stalls {
 }
 
 impl Stalls {
-    /// Records a stall and returns `true`, unless nothing has been committed since the last one.
+    /// Records a stall and returns `true`, unless nothing has been committed since the partition's
+    /// previous stall.
     pub(super) fn try_record(
         &mut self,
         key: Key,

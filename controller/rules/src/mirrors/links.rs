@@ -271,7 +271,8 @@ fn check_topics(topics: &Patterns) -> Result<(), String> {
     }
 }
 
-/// Checks only patterns that change, so that a mirror with slow ones can still be paused.
+/// Checks only patterns that change, so that a mirror whose existing patterns are too slow can
+/// still be paused.
 fn check_cost(image: &MetadataImage, link: &MirrorLink) -> Result<(), String> {
     let known = image.mirror(&link.name);
     if known.is_none_or(|known| known.topics != link.topics) {

@@ -170,7 +170,7 @@ pub struct Choices {
     pub without_brokers: Vec<BrokerId>,
     /// Whether to restore from the archive although objects were missing from it.
     pub allow_missing: bool,
-    /// Whether a cluster that is restored from the archive leaves its older records there.
+    /// Whether a cluster that is restored from the archive leaves its older records in the archive.
     pub is_rehearsal: bool,
 }
 

@@ -1,4 +1,5 @@
-//! A broker with a sole replica starts on other directories than its own, and then on its own.
+//! A broker with a partition's only replica starts on the wrong log directories, and then on the
+//! right one.
 
 use kuorum_metadata::LogState;
 use kuorum_metadata::command::{Command, ElectLeaders, ElectionType};
@@ -12,7 +13,8 @@ use crate::world::{World, home};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The broker starts on this directory, of which 0 is its own, and finds its log in this state.
+    /// The broker starts on this directory, and finds its log in this state. Directory 0 is the
+    /// broker's original directory.
     Start(u128, LogState),
     UncleanElection,
     /// A controller of an older release records that the log is in this directory.

@@ -1,4 +1,5 @@
-//! Planned changes of leader, which wait until the leader has named the successor.
+//! Planned changes of leader, which wait until the leader has reported that the successor has
+//! caught up.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ fn reassign(replicas: Option<&str>) -> Command {
     })
 }
 
-/// Broker 1 can hold, and leads a partition whose replicas are 2, 1 and 3.
+/// Broker 1 can hold `acks=1` writes, and leads a partition whose replicas are 2, 1 and 3.
 fn world() -> World {
     let mut world = World::with_brokers(4);
     world.topic("t", "1,2,3");
@@ -72,7 +73,7 @@ fn name(world: &mut World, request: &HoldRequest, successors: &str) -> HoldReque
     send(world, &heartbeat)
 }
 
-/// Ticks, and returns what broker 1 is then asked to hold.
+/// Runs a controller tick, and returns the hold request that broker 1 then gets.
 fn ask(world: &mut World) -> HoldRequest {
     let mut heartbeat = world.heartbeat(1);
     heartbeat.hold = Some(HoldReport::default());

@@ -132,7 +132,8 @@ fn transactions_are_coordinated_away_from_a_broken_link() {
     assert_eq!(leader(&world, "a"), 1);
 }
 
-/// The links to one broker were confirmed first, or expired last, so that it alone seemed cut off.
+/// The links to one broker may be confirmed as down first, or expire last. That broker must not
+/// seem to be the only one that is cut off.
 #[test]
 fn nobody_is_blamed_when_all_links_fail_and_recover_at_about_the_same_time() {
     let mut world = cluster(3, "1,2,3");
@@ -215,7 +216,7 @@ fn a_sound_broker_may_not_stop_beside_an_impaired_one() {
 
 #[test]
 fn a_reassignment_keeps_a_sound_copy() {
-    // The brokers that are down, the target, and the replicas afterwards.
+    // Columns: the brokers that are down, the reassignment's target, and the replicas afterwards.
     let rows = [
         ("", "1", "1,2,3"),
         ("", "1,2", "1,2"),
@@ -282,8 +283,8 @@ fn a_broker_that_lags_the_metadata_is_elected_last_until_it_catches_up() {
 #[test]
 fn a_hung_disk_gives_up_only_what_a_member_that_syncs_in_time_can_take() {
     use HangVerdict::{Dispensable, Needed, Shared};
-    // The replicas of a second topic and the faults. Then the verdict on broker 1's disk, and the
-    // leaders of both topics while that disk is online.
+    // Columns: the replicas of a second topic, the faults, the expected verdict on broker 1's disk,
+    // and the expected leaders of both topics while that disk is online.
     let rows = [
         ("1,2,3", "1:late 2:fast 3:fast", None, [1, 1]),
         ("1,2,3", "1:hung 2:fast 3:fast", Some(Dispensable), [1, 1]),
@@ -351,7 +352,8 @@ fn propose(world: &mut World, members: &str, high_watermark: Option<i64>) {
 
 #[test]
 fn a_leader_hands_over_instead_of_shrinking_below_the_minimum() {
-    // Faults, min.insync.replicas, the proposed ISR and its high watermark; then the result.
+    // Columns: the faults, `min.insync.replicas`, the proposed ISR, the proposal's high watermark,
+    // and the expected result.
     let rows = [
         ("", "2", "1", Some(5), "leader=2 epoch=1 isr=1,2,3"),
         ("2:full", "2", "1", Some(5), "leader=3 epoch=1 isr=1,2,3"),

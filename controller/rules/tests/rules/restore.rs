@@ -391,8 +391,8 @@ fn with_archive() -> (World, TopicId) {
     (world, topic_id)
 }
 
-/// Stops all three brokers, and starts those in `wiped` without their logs, and those in `intact`
-/// with them.
+/// Stops all three brokers. Then starts the brokers in `wiped` without their logs, and the brokers
+/// in `intact` with their logs.
 fn lose_disks(world: &mut World, wiped: &str, intact: &str) {
     for broker in 1..=3 {
         world.fence(broker);
