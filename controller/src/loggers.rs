@@ -3,8 +3,8 @@
 //! Operators write `kuorum_controller::quorum` or `kuorum_controller::admin`, whichever crate holds
 //! the module. `kuorum_controller` alone selects all three crates, because filters match by prefix.
 
-/// Adds the module's path after each directive of `filter` that names a module of the controller.
-/// The directive itself stays, because some modules log under that name.
+/// For each directive of `filter` that names a module of the controller, adds a directive with the
+/// module's real path. The original directive stays, because some modules log under that name.
 pub fn expand(filter: &str) -> String {
     let with_path = |directive: &str| {
         let Some(module) = directive.trim().strip_prefix("kuorum_controller::") else {

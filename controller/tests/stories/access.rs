@@ -100,7 +100,8 @@ fn column<'a>(page: &'a Value, field: &str) -> Vec<&'a str> {
     items.filter_map(|item| item[field].as_str()).collect()
 }
 
-/// A load balancer sends such a controller a share of the requests, so it must not answer 503.
+/// A load balancer still sends some requests to a controller that has lost its disk, so that
+/// controller must not answer 503.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_that_lost_its_disk_checks_logins_and_forwards() {
     let mut api = Api::start(3, "enforce").await;

@@ -37,7 +37,7 @@ pub struct Cluster {
 }
 
 /// Sockets that are bound but do not listen. A controller can listen on their ports, and no other
-/// test is given one of them while that controller is stopped.
+/// test is given one of those ports while that controller is stopped.
 #[derive(Default)]
 struct Ports(Vec<TcpSocket>);
 

@@ -83,8 +83,8 @@ async fn one_grows_to_five_and_a_voter_that_slept_follows_a_leader_it_never_knew
     cluster.create_topic("later", 1, 1).await;
     cluster.start_one(3).await;
     caught_up(&cluster).await;
-    // The status comes from openraft's metrics, which it publishes before it takes the next entry,
-    // but possibly after the image.
+    // The status comes from openraft's metrics, which may be published after the image, but always
+    // before openraft takes the next entry. So commit one more entry before reading the status.
     cluster.create_topic("latest", 1, 1).await;
     caught_up(&cluster).await;
     let woken = cluster.running[&3].quorum();
