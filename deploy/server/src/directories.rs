@@ -219,7 +219,7 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
     }
     // A directory still counts as empty if it holds only hidden files, `lost+found`, the temporary
     // file of an interrupted format, another of the node's directories, or somebody else's plain
-    // files, such as the one in which a start script keeps the cluster id.
+    // files, such as the file in which a start script keeps the cluster id.
     let is_data = |name: &String| {
         let is_other_directory = all.iter().any(|other| other.starts_with(path.join(name)));
         !(name.starts_with('.')

@@ -199,7 +199,8 @@ impl Node {
         failure: Option<&NodeFailure>,
         abort: impl Future<Output = ()>,
     ) -> Result<()> {
-        // The broker of a second cluster or history must not acknowledge records while it shuts down.
+        // If the controller has turned out to belong to a second cluster, or to have a diverged
+        // log, drop the broker at once. It must not acknowledge records during a graceful shutdown.
         let controller = self.controller.as_ref();
         if controller.is_some_and(|it| it.role.quorum().is_superseded()) {
             self.broker = None;

@@ -51,7 +51,7 @@ impl Api {
         Ok(call(request, &[CONFLICT]).await?.is_some())
     }
 
-    /// Deletes the object with this uid, but not a later one of the same name.
+    /// Deletes the object with this uid, but not a later object with the same name.
     pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<()> {
         let options = json!({ "preconditions": { "uid": uid } });
         let request = self.client.delete(&self.address, path).json(&options);

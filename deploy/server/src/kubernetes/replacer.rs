@@ -1,7 +1,7 @@
 //! The chart's pod replacer, which carries out what [`StatefulSet::repairs`] decides.
 //!
-//! Invariant: it keeps no state, and pods' names are unique, so it may run beside Kubernetes' own
-//! controller and beside other copies of itself.
+//! Invariant: the replacer keeps no state, and pod names are unique, so the replacer may run beside
+//! Kubernetes' own controller and beside other copies of itself.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ impl Replacer {
                     (ordinal, self.api.delete(&path(ordinal), &uid).await)
                 }
             };
-            // One pod that is refused must not hold up the others.
+            // A pod that the API server refuses must not delay the replacement of the other pods.
             if let Err(error) = result {
                 tracing::warn!("cannot replace {}: {error:#}", set.pod_name(ordinal));
             }

@@ -1,5 +1,5 @@
-//! Decides which pods an `OrderedReady` `StatefulSet` leaves unreplaced, and builds them. Kubernetes
-//! looks no further than the first pod that is not ready (ADR 51).
+//! Decides which pods an `OrderedReady` `StatefulSet` leaves unreplaced, and builds the replacement
+//! pods. Kubernetes looks no further than the first pod that is not ready (ADR 51).
 //!
 //! Invariant: only a pod that has ended for good is deleted. Updates are left to Kubernetes.
 
@@ -23,7 +23,8 @@ pub enum Repair {
 pub struct StatefulSet(pub Value);
 
 impl StatefulSet {
-    /// Whether a pod may be missing, and could be built from this object.
+    /// Whether a pod may be missing, and this `StatefulSet` object is current enough to build the
+    /// pod from.
     pub fn needs_check(&self) -> bool {
         let (metadata, status) = (&self.0["metadata"], &self.0["status"]);
         // Until Kubernetes has seen a change, `updateRevision` names the previous template.
@@ -42,7 +43,7 @@ impl StatefulSet {
         format!("{}-{ordinal}", name(&self.0))
     }
 
-    /// `pods` has an entry for each of [`Self::ordinals`].
+    /// Returns the repairs that the pods need. `pods` has an entry for each of [`Self::ordinals`].
     pub fn repairs(&self, pods: &[Option<Value>]) -> Vec<Repair> {
         self.ordinals()
             .zip(pods)
@@ -69,7 +70,8 @@ impl StatefulSet {
         }
     }
 
-    /// Builds a pod from a `ControllerRevision`, so that Kubernetes takes it for one of its own.
+    /// Builds a pod from a `ControllerRevision`, so that Kubernetes treats the pod as one that it
+    /// created.
     pub fn pod(&self, ordinal: u64, revision: &Value) -> Value {
         let template = &revision["data"]["spec"]["template"];
         let pod_name = self.pod_name(ordinal);

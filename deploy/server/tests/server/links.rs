@@ -28,7 +28,7 @@ http.listener=localhost:9112
 group.initial.rebalance.delay.ms=0
 log.dirs=";
 
-/// Creates both links, and their files, which have no `process.roles`.
+/// Creates both links, and their properties files, which have no `process.roles`.
 fn sandbox_with_links() -> Sandbox {
     let sandbox = Sandbox::new();
     for (role, settings) in [("controller", CONTROLLER), ("broker", BROKER)] {
@@ -41,7 +41,8 @@ fn sandbox_with_links() -> Sandbox {
     sandbox
 }
 
-/// Returns a link with variables that `kuorum-server` would act on.
+/// Returns a command that runs a link, with environment variables that `kuorum-server` would act
+/// on.
 fn link(sandbox: &Sandbox, role: &str) -> Command {
     let mut command = Command::new(sandbox.path(&format!("kuorum-{role}")));
     command
