@@ -45,7 +45,7 @@ for client in "$@"; do
         librdkafka | kafka-python | logins | share-librdkafka | share-stories | share-mirror) venv python python/requirements.txt ;;
         older-librdkafka | older-kafka-python) venv older-python python/older.txt ;;
         java) jars jars pom.xml; jars logging-jars logging.xml ;;
-        tools | security-tools | share-tools) jars jars pom.xml ;;
+        tools | security-tools | share-tools | java-examples) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
         admin-api) venv admin admin/requirements.txt ;;
         serializers) venv serializers python/serializers.txt ;;

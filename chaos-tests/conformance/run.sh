@@ -7,6 +7,7 @@
 # SAMPLE=n runs nine stories, which n selects.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `share-CLIENT` and `share-tools` use share groups; `share-stories` shows what order per key is for.
+# `java-examples` runs client/examples/java, and compares the output with docs/java-examples.md.
 # `monitoring` runs the Grafana board and the alert rules in a real Prometheus.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
@@ -23,7 +24,7 @@ work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
 families=(librdkafka kafka-python java franz-go kafkajs platformatic rust)
 old_versions=(older-{librdkafka,kafka-python,java,franz-go,kafkajs})
 shares=(share-{librdkafka,java,franz-go,stories})
-open=("${old_versions[@]}" tools matrix mixed-group sticky-group consumer-group compaction truncation admin-api)
+open=("${old_versions[@]}" tools java-examples matrix mixed-group sticky-group consumer-group compaction truncation admin-api)
 secure=("${shares[@]/%/:scram}" logins:scram security-tools:scram connect:connect streams:streams)
 if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
@@ -119,6 +120,7 @@ for story in $clients; do
         kafka-python) (cd "$here/python" && "$work/${older}python/bin/python" -B kafka_python.py) ;;
         java) java -cp "$work/${older}jars/*" "$here/java/Conformance.java" ;;
         tools) "$here/tools/tools.sh" ;;
+        java-examples) PROXY_PORT=$((PORT_BASE + 85)) "$here/tools/examples.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
         platformatic) (cd "$work/platformatic" && PATH="$work/nodejs/bin:$PATH" node platformatic.js) ;;
