@@ -1,4 +1,5 @@
-# Kuorum. `make` alone lists what there is. `verify` and `test` never edit a file; `fix` is the only target that does.
+# Kuorum. `make` alone lists the main targets, and `make help-all` every one.
+# `verify` and `test` never edit a file; `fix` is the only target that does.
 
 CLUSTER_DIR ?= .cluster
 PORT_BASE ?= 9092
@@ -54,13 +55,40 @@ export OPENSSL_NO_VENDOR
 
 CLUSTER := deploy/cluster.sh
 
-.PHONY: help
-help:
+define HELP
+A cluster on this machine
+  up            build, then start three controllers and three brokers
+  status        show the processes and the cluster's health
+  env           point `kuorum` at the cluster: export $$(make -s env)
+  logs          show all processes' logs, merged by time
+  kill-broker   kill a broker: make kill-broker ID=1
+  start-broker  start it again: make start-broker ID=1
+  down          stop the cluster, and keep its data
+  clean         stop the cluster, and delete its data
+
+See it work
+  tour          seven stories of order, retries, transactions and failover; STORY=name tells one
+  demo          kill a leader under 100,000 bank transfers, and count what was lost
+
+Test and install it
+  test          unit, property, simulation and multi-process tests
+  chaos         real processes under kills, cut links and disk faults; SCENARIO=name runs one
+  conformance   stock Kafka clients against a real cluster
+  bench         benchmarks; PEER=kafka runs them beside Apache Kafka
+  install       programs, completions and manual pages: PREFIX=/usr/local
+
+`make help-all` lists every target with its options.
+endef
+
+.PHONY: help help-all
+help: ; @:$(info $(HELP))
+
+help-all:
 	@grep -hE '^([a-z0-9%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z0-9%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
 
 ##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", SECURE=1 for TLS, passwords and ACLs, ARCHIVE=1 for tiering and restore points
 
-.PHONY: build product up down clean status logs env demo
+.PHONY: build product up down clean status logs env demo tour
 build: ## all programs, optimised, with the test and benchmark tools
 	$(RELEASE_BUILD) --bins
 
@@ -106,6 +134,10 @@ add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9)
 demo: product ## kill a leader under 100,000 bank transfers, and count what was lost
 	$(RELEASE_BUILD) --bin harness
 	@$(BIN_DIR)/harness demo
+
+tour: product ## seven stories on a cluster of their own (docs/tour.md): STORY=order, retry, semantics, transaction, failover, crisis or outage
+	$(RELEASE_BUILD) --bin harness
+	@$(BIN_DIR)/harness tour $(STORY)
 
 ##@ Installing and packaging: FROM=directory takes finished programs instead of building them
 
