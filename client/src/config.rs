@@ -493,7 +493,7 @@ fn unknown(name: &str, own: &[&'static str]) -> ConfigError {
         .chain(own)
         .chain(&["security.protocol"]);
     let suggestion = names
-        .map(|known| (distance(known, name), *known))
+        .map(|known| (strsim::levenshtein(known, name), *known))
         .min()
         .filter(|(distance, _)| *distance <= 3)
         .map(|(_, known)| known);
@@ -690,22 +690,6 @@ whole! {
     /// # Ok::<(), kuorum_client::ConfigError>(())
     /// ```
     ConsumerConfig(ConsumerSettings)
-}
-
-/// Returns the Levenshtein edit distance between two strings.
-fn distance(one: &str, two: &str) -> usize {
-    let two: Vec<char> = two.chars().collect();
-    let mut row: Vec<usize> = (0..=two.len()).collect();
-    for (i, a) in one.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in two.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[two.len()]
 }
 
 /// Whether a producer is idempotent, as resolved from all of its settings.
