@@ -11,6 +11,7 @@ mod commands;
 mod documented_commands;
 mod failure;
 mod format;
+mod help;
 mod kafka_admin;
 mod kafka_tools;
 mod key_values;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, FromArgMatches, Parser, Subcommand};
 use kuorum_client::{ConsumerConfig, ProducerConfig};
 
 use crate::command_config::CommandConfig;
@@ -157,6 +158,7 @@ impl Bootstrap {
     }
 }
 
+// Each command also needs a heading in `help::GROUPS`.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a cluster of one node on this machine, until Ctrl-C
@@ -245,7 +247,7 @@ fn main() -> ExitCode {
         Some(Err(error)) => return kafka_tools::report(&error),
         None => {}
     }
-    let cli = match Cli::try_parse() {
+    let cli = match parse() {
         Ok(cli) => cli,
         Err(mut error) => {
             let tip = tip(&error);
@@ -267,6 +269,12 @@ fn main() -> ExitCode {
         }
     };
     execute(run(cli))
+}
+
+/// Parses the arguments as `Cli::try_parse` does, but with the grouped help.
+fn parse() -> Result<Cli, clap::Error> {
+    let mut matches = help::command().try_get_matches()?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut help::command()))
 }
 
 fn execute(command: impl Future<Output = Result<(), Failure>>) -> ExitCode {
