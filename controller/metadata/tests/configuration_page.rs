@@ -8,15 +8,125 @@ use std::path::Path;
 use kuorum_metadata::config_def::{
     ConfigKey, KeyDefault, Kind, Scope, file_keys, group, topic_keys,
 };
+use kuorum_metadata::health::capitalized;
 
 const INTRODUCTION: &str = "\
 # Configuration
 
 <!-- Generated from controller/metadata/src/config_def/. -->
 
-This page lists every setting. Names, types and defaults are Kafka's, except
-for settings marked \"Kuorum only\". Brokers and controllers ignore each other's settings, and reject unknown ones with a suggestion.
-[deploy/config](../deploy/config) has a commented file for each role.
+This page lists every setting. It begins with the twenty that matter most, and ends with
+[the settings that have no effect](#settings-without-effect). Names, types and defaults are Kafka's,
+except for settings marked \"Kuorum only\".
+
+## The twenty settings that matter
+Review these before you run payments, or any other workload that must not lose a record, on three or
+more brokers. Producers also need `acks=all` and [idempotence](exactly-once.md).
+
+| key | section | default | advice |
+|--|--|--|--|
+";
+
+/// The settings that the page begins with, each with advice.
+const ESSENTIAL: [(&str, &str); 20] = [
+    (
+        "default.replication.factor",
+        "Set it to 3, so that a new topic survives the loss of a broker.",
+    ),
+    (
+        "min.insync.replicas",
+        "Set it to 2. With three replicas, a write with `acks=all` is then on at least two brokers, and writes \
+         continue while one broker is down.",
+    ),
+    (
+        "unclean.leader.election.enable",
+        "Keep `false`. With `true`, a partition [comes back sooner, but can lose acknowledged \
+         records](loss-versus-availability.md).",
+    ),
+    (
+        "acks.durability",
+        "Keep `flushed`: a write is [on disk before it is \
+         acknowledged](operations.md#what-an-acknowledgement-means), so it survives a power failure of all \
+         brokers. Kuorum only.",
+    ),
+    (
+        "topic.floor.min.insync.replicas",
+        "Set it to 2, and `topic.floor.replication.factor` to 3. The cluster then [refuses to create a weaker \
+         topic](operations.md#a-floor-for-topics). Kuorum only.",
+    ),
+    (
+        "offsets.topic.replication.factor",
+        "Keep 3. If committed offsets are lost, consumers repeat or skip records.",
+    ),
+    (
+        "transaction.state.log.replication.factor",
+        "Keep 3, with `transaction.state.log.min.isr=2`, so that transactions continue while one broker is down.",
+    ),
+    (
+        "broker.rack",
+        "Set it to the broker's rack or availability zone, so that a partition's replicas do not fail together.",
+    ),
+    (
+        "auto.create.topics.enable",
+        "Set it to `false`, so that a misspelled topic name is an error and not a new topic.",
+    ),
+    (
+        "num.partitions",
+        "Choose the number before the first write. Adding partitions later moves keys to other partitions, which \
+         breaks the order of a key's records.",
+    ),
+    (
+        "retention.ms",
+        "The default is seven days. Older records are deleted even if no consumer has read them, so cover your \
+         longest outage and replay.",
+    ),
+    (
+        "offsets.retention.minutes",
+        "The default is seven days. A group that has no members for longer loses its offsets, and restarts from \
+         `auto.offset.reset`.",
+    ),
+    (
+        "transaction.max.timeout.ms",
+        "Limits how long the open transaction of a crashed producer can block `read_committed` consumers.",
+    ),
+    (
+        "broker.session.timeout.ms",
+        "How long the partitions of a frozen or disconnected broker wait for new leaders. If unset, 2 s with the \
+         default heartbeat interval.",
+    ),
+    (
+        "replica.lag.time.max.ms",
+        "How long a slow follower can delay writes with `acks=all` before it is removed from the ISR.",
+    ),
+    (
+        "log.dirs",
+        "List one directory for each disk, on storage that outlives the process or container.",
+    ),
+    (
+        "archive.url",
+        "Set it to [back up the cluster to an object store](archive.md). Replication does not protect against a \
+         deleted topic or the loss of every disk. Kuorum only.",
+    ),
+    (
+        "advertised.listeners",
+        "Must be addresses that clients and the other nodes can reach.",
+    ),
+    (
+        "listener.security.protocol.map",
+        "Listeners are plaintext by default. [Use `SASL_SSL` or `SSL`](security.md) for clients, and `SSL` between \
+         nodes.",
+    ),
+    (
+        "authorizer.class.name",
+        "Set it, together with `super.users`, on every node. Without it there are no ACLs, and any client can \
+         read, write and delete any topic.",
+    ),
+];
+
+const RULES: &str = "
+## How settings are read
+Brokers and controllers ignore each other's settings. Both reject an unknown setting, and suggest a
+similar name. [deploy/config](../deploy/config) has a commented file for each role.
 
 A topic uses the first of these values that exists:
 
@@ -25,38 +135,53 @@ A topic uses the first of these values that exists:
 3. The value that the [nodes' files agree on](operations.md#defaults-in-files).
 4. The built-in default.
 
-TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and `max.connection.creation.rate` can be set for one listener, as
-`listener.name.<name>.<key>`. SASL settings can also be set for one mechanism, as `listener.name.<name>.<mechanism>.<key>`.
+TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and
+`max.connection.creation.rate` can be set for one listener, as `listener.name.<name>.<key>`. SASL
+settings can also be set for one mechanism, as `listener.name.<name>.<mechanism>.<key>`.
 
-To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of another properties file, `${directory:PATH:FILE}` for a
-whole file, or `${env:NAME}`. Values of type password are never logged or described.
+To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of another properties
+file, `${directory:PATH:FILE}` for a whole file, or `${env:NAME}`. Values of type password are never
+logged, and DescribeConfigs does not return them.
 
-A value that could not work is refused at runtime: one of more than 32,767 bytes, which Kafka's protocol cannot carry, or
-[patterns that are too slow](operations.md#a-floor-for-topics). In a file it causes a warning at the start. DescribeConfigs shows
-a value that is too long as null.
+Two kinds of value are refused at runtime: a value of more than 32,767 bytes, which Kafka's protocol
+cannot carry, and [topic patterns](operations.md#a-floor-for-topics) that are too slow to match. In a
+node's file, such a value only causes a warning when the node starts. DescribeConfigs shows a value
+that is too long as null.
 
-Special values, such as -1 and 0, mean what they do in Kafka, with [these exceptions](protocol.md#special-values).
+Special values, such as -1 and 0, mean what they do in Kafka, with
+[these exceptions](protocol.md#special-values).
 
 Ranges are written [minimum, maximum]. `–` means unset.
 `kuorum-server` has [defaults](server.md#defaults) for the required listeners and directories.
+";
+
+const WITHOUT_EFFECT: &str = "
+## Settings without effect
+Kuorum accepts these settings of Kafka so that existing files, tools and scripts work, but does not
+use their values. The linked section says where each one can be set.
+
+| key | section | type | default | why it has no effect |
+|--|--|--|--|--|
 ";
 
 const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::Topic,
         "Topics",
-        "Set per topic at runtime, with `kuorum configs` or `kafka-configs`. The *cluster key* sets the default for all topics.",
+        "Set per topic at runtime, with `kuorum configs` or `kafka-configs`. The *cluster key* sets the default for \
+         all topics.",
     ),
     (
         Scope::Group,
         "Groups",
-        "Set [per group](consumer-groups.md#settings-of-one-group) at runtime. The broker setting of the same name with the prefix \
-         `group.`, if there is one, supplies the default.",
+        "Set [per group](consumer-groups.md#settings-of-one-group) at runtime. The broker setting of the same name \
+         with the prefix `group.`, if there is one, supplies the default.",
     ),
     (
         Scope::Cluster,
         "The whole cluster",
-        "Set in the controllers' or brokers' files, or at runtime for all brokers. Replication throttles can also be set per broker.",
+        "Set in the controllers' or brokers' files, or at runtime for all brokers. Replication throttles can also be \
+         set per broker.",
     ),
     (
         Scope::Process,
@@ -76,13 +201,60 @@ const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::BrokerLive,
         "Brokers, changed live",
-        "Set in the brokers' files, or at runtime for one broker or for all, which overrides the file. Settings of Kafka that have \
-         no effect are accepted so that existing tools and scripts work.",
+        "Set in the brokers' files, or at runtime for one broker or for all brokers. A value that is set at runtime \
+         overrides the file.",
     ),
 ];
 
+fn keys() -> impl Iterator<Item = &'static ConfigKey> {
+    topic_keys()
+        .chain(file_keys())
+        .chain(&*group::KEYS)
+        .chain(&*group::INTERNAL_KEYS)
+}
+
+/// Returns why `key` has no effect, or `None` if it has one. A cluster key that supplies the default
+/// of a topic key without effect has no effect either.
+fn why_no_effect(key: &ConfigKey) -> Option<&'static str> {
+    let topic_key =
+        topic_keys().find(|it| it.synonyms.iter().any(|synonym| synonym.name == key.name));
+    topic_key.unwrap_or(key).doc.strip_prefix("No effect: ")
+}
+
+fn section_link(scope: Scope) -> String {
+    let section = SECTIONS.iter().find(|section| section.0 == scope);
+    let (_, title, _) = section.expect("every scope has a section");
+    let anchor = title.to_lowercase().replace(',', "").replace(' ', "-");
+    format!("[{title}](#{anchor})")
+}
+
+fn essential_rows() -> String {
+    String::from_iter(ESSENTIAL.map(|(name, advice)| {
+        let key = keys().find(|key| key.name == name && why_no_effect(key).is_none());
+        let key = key.unwrap_or_else(|| panic!("{name} is not a setting, or has no effect"));
+        let (section, default) = (section_link(key.scope), default(key.default));
+        format!("| `{name}` | {section} | {default} | {advice} |\n")
+    }))
+}
+
+fn rows_without_effect() -> String {
+    let mut keys = Vec::from_iter(keys());
+    keys.sort_by_key(|key| key.name);
+    String::from_iter(keys.into_iter().filter_map(|key| {
+        let why = why_no_effect(key)?;
+        Some(format!(
+            "| `{}` | {} | {} | {} | {} |\n",
+            key.name,
+            section_link(key.scope),
+            kind(&key.kind),
+            default(key.default),
+            capitalized(why)
+        ))
+    }))
+}
+
 fn page() -> String {
-    let mut page = INTRODUCTION.to_owned();
+    let mut page = format!("{INTRODUCTION}{}{RULES}", essential_rows());
     for (scope, title, what) in SECTIONS {
         let with_synonyms = scope == Scope::Topic;
         write!(page, "\n## {title}\n{what}\n\n").expect("writing to a string cannot fail");
@@ -90,11 +262,7 @@ fn page() -> String {
             true => "| key | type | default | cluster key | description |\n|--|--|--|--|--|\n",
             false => "| key | type | default | description |\n|--|--|--|--|\n",
         });
-        let keys = topic_keys()
-            .chain(file_keys())
-            .chain(&*group::KEYS)
-            .chain(&*group::INTERNAL_KEYS);
-        for key in keys.filter(|key| key.scope == scope) {
+        for key in keys().filter(|key| key.scope == scope && why_no_effect(key).is_none()) {
             let cluster_keys = match with_synonyms {
                 true => format!(" {} |", synonyms(key)),
                 false => String::new(),
@@ -110,14 +278,17 @@ fn page() -> String {
             .expect("writing to a string cannot fail");
         }
     }
-    page
+    page + WITHOUT_EFFECT + &rows_without_effect()
 }
 
 /// A cluster key refers to its topic key instead of repeating that key's description.
 fn description(key: &ConfigKey) -> String {
-    let may_refer = key.scope == Scope::Cluster && !key.doc.starts_with("No effect");
+    let may_refer = key.scope == Scope::Cluster;
     match topic_keys().find(|topic_key| may_refer && topic_key.doc == key.doc) {
-        Some(topic_key) => format!("Topics' default for [`{}`](#topics).", topic_key.name),
+        Some(topic_key) => format!(
+            "The default of the topic setting [`{}`](#topics).",
+            topic_key.name
+        ),
         None => key.doc.replace('|', "\\|"),
     }
 }

@@ -53,20 +53,23 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     REGION, Text, Null, "The bucket's region. Kuorum only.";
     KMS_KEY, Text, Null, "The KMS key with which S3 encrypts objects. Kuorum only.";
     CREDENTIALS, Choice(&["static", "web.identity", "instance"]), Null,
-        "How a node logs in to S3: with an access key, a web identity token or the machine's \
-         role. An `s3://` URL requires it. Kuorum only.";
+        "How a node logs in to S3: with an access key, a web identity token or the machine's role. Required if \
+         `archive.url` is an `s3://` URL. Kuorum only.";
     KEY_ID, Password, Null, "The access key's id, for `archive.credentials=static`. Kuorum only.";
-    SECRET_KEY, Password, Null, "The access key's secret. Kuorum only.";
+    SECRET_KEY, Password, Null, "The secret of the access key `archive.access.key.id`. Kuorum only.";
     SOURCE.url, Text, Null,
-        "Where the archive that this cluster was restored from is now, if it has moved. Kuorum only.";
+        "The current URL of the source archive, if it has moved. The source archive is the one that this cluster was \
+         restored from. Kuorum only.";
     SOURCE.endpoint, Text, Null,
-        "The server of that archive, if it is not `archive.endpoint`. Kuorum only.";
-    SOURCE.region, Text, Null, "The region of that archive, if it is not `archive.region`. Kuorum only.";
+        "The S3 server of the source archive (see `archive.source.url`), if it is not `archive.endpoint`. Kuorum only.";
+    SOURCE.region, Text, Null,
+        "The region of the source archive (see `archive.source.url`), if it is not `archive.region`. Kuorum only.";
     SOURCE.credentials, Choice(&["static", "web.identity", "instance"]), Null,
-        "How a node logs in to that archive, if not as `archive.credentials` says. Kuorum only.";
+        "How a node logs in to the source archive (see `archive.source.url`). Defaults to `archive.credentials`. \
+         Kuorum only.";
     SOURCE.key_id, Password, Null,
         "The access key's id, for `archive.source.credentials=static`. Kuorum only.";
-    SOURCE.secret_key, Password, Null, "That access key's secret. Kuorum only.";
+    SOURCE.secret_key, Password, Null, "The secret of the access key `archive.source.access.key.id`. Kuorum only.";
 };
 
 /// A node's archive settings. Without a URL, the others still apply to inherited objects.

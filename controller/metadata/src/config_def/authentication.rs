@@ -36,13 +36,14 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "ssl.truststore.certificates", Password, Null, "The trusted certificates as PEM text, instead of a file.";
     "ssl.crl.location", Text, Null, "A file of certificate revocation lists for client certificates. Kuorum only.";
     CLIENT_AUTH.name, Text, (CLIENT_AUTH.default),
-        "Whether a client certificate is `required`, `requested` or not used (`none`). A SASL_SSL listener only uses \
-         the value with its own prefix. Listeners that nodes connect to always ask for a certificate.";
+        "Whether a client certificate is `required`, `requested` or not used (`none`). A SASL_SSL listener ignores \
+         this setting unless it is set for that listener, as `listener.name.<name>.ssl.client.auth`. Listeners that \
+         nodes connect to always ask for a certificate.";
     MAPPING_RULES.name, Text, (MAPPING_RULES.default),
         "Rules that map a certificate's subject to a user name: `RULE:pattern/replacement/[LU]` or `DEFAULT`. The \
          first match applies.";
     TLS_VERSIONS.name, List, (TLS_VERSIONS.default),
-        "The enabled TLS versions. Older ones are never used.";
+        "The enabled TLS versions. Versions before TLS 1.2 are never used.";
     CIPHER_SUITES.name, List, (CIPHER_SUITES.default),
         "The enabled cipher suites. Empty enables all that are supported.";
     HOST_NAME_CHECK.name, Text, (HOST_NAME_CHECK.default),
@@ -89,7 +90,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", long(0), "10000", JWKS_RETRY;
 
     "sasl.mechanism.inter.broker.protocol", Text, Null,
-        "Rejected if the inter-broker listener uses SASL, except on a single node: nodes use certificates.";
+        "Rejected if the inter-broker listener uses SASL, except on a single node, because nodes authenticate to \
+         each other with certificates.";
     "sasl.mechanism.controller.protocol", Text, Null, NO_LOGIN;
     "sasl.kerberos.service.name", Text, Null, "No effect: Kerberos is not supported.";
     "sasl.oauthbearer.token.endpoint.url", Text, Null, NO_LOGIN;

@@ -69,8 +69,10 @@ settings! {
             Choice(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Null;
         /// How long a follower may lag behind the leader before it is removed from the ISR.
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
-        /// The number of fetchers that replicate from each leader. Each can use one core. As many
-        /// again carry bulk data. At most 64 run.
+        /// The number of fetchers that replicate from each leader. Each fetcher can use one core.
+        /// Up to the same number of additional fetchers start on demand for large transfers, so
+        /// that these do not delay small writes. At most 64 fetchers run per leader, half of each
+        /// kind.
         num_replica_fetchers: usize = "num.replica.fetchers", int(1), "1", dynamic();
         /// The minimum number of bytes that a follower's fetch waits for.
         replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";
@@ -104,22 +106,23 @@ settings! {
         /// The maximum rate at which compaction reads; 0 for no limit.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
-        /// The free space at which a log directory stops taking records, so that commits, deletion
-        /// and a controller on the same disk keep working. -1 means a tenth of the disk, and at
-        /// most 512 MiB. Kuorum only.
+        /// The free space at which a log directory stops taking records, so that offset commits,
+        /// deletion and a controller on the same disk keep working. -1 means a tenth of the disk,
+        /// and at most 512 MiB. Kuorum only.
         log_dir_reserve_bytes: i64 = "log.dir.reserve.bytes", long(-1), "-1";
-        /// How long the scrub, which looks for damage in all logs, rests after each pass. Kuorum
-        /// only.
+        /// The pause between two passes of the scrub, a background task that checks all logs for
+        /// damage. Kuorum only.
         log_scrub_interval: Duration = "log.scrub.interval.ms", long(1), "86400000", dynamic();
-        /// The maximum rate at which the scrub reads each log directory. 0 pauses it. Kuorum only.
+        /// The maximum rate at which the scrub (see `log.scrub.interval.ms`) reads each log
+        /// directory. 0 pauses the scrub. Kuorum only.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
         /// The size of each log directory's journal, which lets small flushed writes to many
-        /// partitions share one sync. A start after a crash reads it into memory. With 0, each
-        /// partition syncs its own file. Kuorum only.
+        /// partitions share one sync. After a crash, the broker reads the journal into memory when
+        /// it starts. With 0, each partition syncs its own file. Kuorum only.
         log_journal_bytes: u64 = "log.journal.bytes", int(0), "67108864";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
-        /// acknowledged records that a replica truncated. Those that were only acknowledged with
-        /// `acks=1` are deleted first, then the oldest. Kuorum only.
+        /// acknowledged records that a replica truncated. Above the limit, records that were only
+        /// acknowledged with `acks=1` are deleted first, then the oldest data. Kuorum only.
         salvage_max_bytes: u64 = "salvage.max.bytes", long(0), "10737418240";
         /// How long a replica may spend saving a copy of the records that it must truncate. When
         /// the time is up, it keeps the partial copy and truncates. Kuorum only.
@@ -166,8 +169,8 @@ settings! {
         /// How often to check for expired offsets.
         offsets_retention_check_interval: Duration = "offsets.retention.check.interval.ms", long(1), "600000";
 
-        /// How long an idempotent producer's state is kept after its last batch. It never expires
-        /// during a transaction.
+        /// How long an idempotent producer's state is kept after its last batch. The state never
+        /// expires during a transaction.
         producer_id_expiration: Duration = "producer.id.expiration.ms", int(1), "86400000", dynamic();
         /// The maximum transaction timeout that a producer may request.
         transaction_max_timeout: Duration = "transaction.max.timeout.ms", int(1), "900000";
@@ -194,10 +197,11 @@ settings! {
         remote_log_manager_copy_max_bytes_per_second: u64 =
             "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, dynamic();
         /// The bytes per second at which a broker reads from the archive for consumers, and at
-        /// which it refills restored replicas.
+        /// which it downloads the older records of restored replicas.
         remote_log_manager_fetch_max_bytes_per_second: u64 =
             "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, dynamic();
-        /// How often a leader looks for records to upload to the archive or to expire there.
+        /// How often a leader looks for records to upload to the archive, and for archived records
+        /// that have expired.
         remote_log_manager_task_interval: Duration = "remote.log.manager.task.interval.ms",
             long(1), "30000";
     }

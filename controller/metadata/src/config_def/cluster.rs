@@ -22,15 +22,15 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "default.replication.factor", int(1), "1", "The default replication factor of a new topic.";
     "delete.topic.enable", Boolean, "true", "Whether topics can be deleted.";
     "topic.floor.replication.factor", int(1), Null,
-        "The fewest replicas with which a topic can be created, or to which it can be reduced. Kuorum only.";
+        "The lowest replication factor that a topic can be given, at creation or by a later change. Kuorum only.";
     "topic.floor.min.insync.replicas", int(1), Null,
-        "The lowest `min.insync.replicas` with which a topic can be created, or to which it can be lowered. \
-         Kuorum only.";
+        "The lowest `min.insync.replicas` that a topic can be given, at creation or by a later change. Kuorum only.";
     "topic.floor.acks.durability", Choice(&["flushed", "page.cache"]), Null,
         "With `flushed`, no topic can be created with or changed to `acks.durability=page.cache`. Kuorum only.";
     "topic.floor.exempt", List, Null,
-        "The topics that have no floor, as names in which `*` is any text and `?` one character. A leading `!` \
-         excludes. Kuorum only.";
+        "The topics to which the `topic.floor.*` minimums do not apply, as patterns in which `*` matches any text \
+         and `?` one character. A pattern with a leading `!` excludes the topics that it matches from this list. \
+         Kuorum only.";
     "offsets.topic.num.partitions", int(1), "50",
         "The number of partitions of `__consumer_offsets`. It cannot change once the topic exists.";
     "offsets.topic.replication.factor", Short { min: 1 }, "3", "The replication factor of `__consumer_offsets`.";
@@ -49,22 +49,23 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "share.coordinator.state.topic.min.isr", Short { min: 1 }, "2",
         "The `min.insync.replicas` of `__share_group_state`.";
     "share.coordinator.state.topic.segment.bytes", int(1), "8388608",
-        "The segment size of `__share_group_state`, at least 8 MiB. It is smaller than Kafka's, because a new \
-         coordinator reads the whole active segment.";
+        "The segment size of `__share_group_state`, at least 8 MiB. The default is smaller than Kafka's, because a \
+         new coordinator reads the whole active segment.";
 
     "archive.interval.ms", int(100), "60000", "The time between restore points. Kuorum only.";
     "archive.retention.ms", long(1), "604800000",
-        "How long restore points are kept. The newest always stays. Kuorum only.";
+        "How long restore points are kept. The newest restore point is always kept. Kuorum only.";
     "archive.chunk.bytes", int(1), "134217728",
         "The size at which a partition's new records are archived as a chunk. Kuorum only.";
     "archive.chunk.ms", long(1), "3600000",
-        "The time after which a smaller chunk is archived. Kuorum only.";
+        "The time after which a partition's new records are archived even if they are smaller than \
+         `archive.chunk.bytes`. Kuorum only.";
 
     "balancer.mode", Choice(&["off", "heal", "balance"]), "heal",
-        "With `heal`, the replicas of lost brokers and log directories are made anew elsewhere. `balance` also \
-         evens out disks, racks, replicas and preferred leaders. Upgraded clusters start with `off`. Kuorum only.";
+        "With `heal`, the replicas of lost brokers and log directories are recreated elsewhere. `balance` also evens \
+         out disks, racks, replicas and preferred leaders. Upgraded clusters start with `off`. Kuorum only.";
     "balancer.replace.after.ms", long(1), "900000",
-        "How long a broker or log directory must be out before its replicas are replaced. Kuorum only.";
+        "How long a broker or log directory must be unavailable before its replicas are replaced. Kuorum only.";
     "balancer.throttled.rate", long(1), "52428800",
         "The bytes per second that a broker sends, and that it fetches, for the balancer's moves, unless the \
          `replication.throttled.rate` settings are set. Kuorum only.";
@@ -76,5 +77,6 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The bytes per second that a broker fetches for out-of-sync replicas listed in \
          `follower.replication.throttled.replicas`.";
     "replica.alter.log.dirs.io.max.bytes.per.second", long(0), LONG_MAX,
-        "No effect: replicas cannot move between a broker's directories. Kafka's tools clear it after a reassignment.";
+        "No effect: replicas cannot move between a broker's directories. Kafka's tools clear this setting after a \
+         reassignment.";
 };

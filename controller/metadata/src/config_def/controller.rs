@@ -57,8 +57,8 @@ settings! {
         quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
         /// The upper bound of the randomized election timeout. It is also the leader's lease: after
         /// hearing from the leader, a controller votes for no other candidate for this long.
-        /// Requests between controllers may take four times as long. For slow disks, set it to four
-        /// times the duration of a sync. Kuorum only.
+        /// Requests between controllers time out after four times this value. For slow disks, set
+        /// this value to four times the duration of a sync. Kuorum only.
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
@@ -72,8 +72,9 @@ settings! {
         records_kept_after_snapshot: u64 = "metadata.log.kept.after.snapshot", long(0), "5000";
         /// The number of recent cluster events to keep, up to 16 MiB in total. Kuorum only.
         max_events: usize = "metadata.events.max.count", long(1), "20000";
-        /// How long a restarted replica of a leaderless partition waits for a second one, so that the
-        /// longer log can be elected. After that it leads alone. Kuorum only.
+        /// How long a restarted replica of a leaderless partition waits for a second replica to
+        /// return, so that the replica with the longer log can be elected. When the time is up, the
+        /// waiting replica becomes leader. Kuorum only.
         replica_wait: Duration = "leader.election.replica.wait.ms", long(0), "30000";
         /// Whether leadership moves back to preferred leaders automatically.
         auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";

@@ -56,34 +56,37 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
          `group.consumer.min.heartbeat.interval.ms` and `group.consumer.max.heartbeat.interval.ms`."),
     inherited!("consumer.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(DEAD_LETTER_COPY, Kind::Boolean, "false",
-        "Whether a dead letter has the key and value of its record, and not only headers that point to it. \
-         Turning it on needs Read on the group and on its topics."),
+        "Whether a dead letter has the key and value of its record, and not only headers that point to it. Turning \
+         this on needs the Read permission on the group and on the group's topics."),
     key(DEAD_LETTER_TOPIC, Kind::Text, "",
-        "The topic that gets a dead letter for each record that a share group gives up. Setting it needs Write on \
-         that topic."),
+        "The topic that gets a dead letter for each failed record that a share group will not deliver again. \
+         Setting this needs the Write permission on that topic."),
     inherited!("share.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(OFFSET_RESET, Kind::Text, "latest",
         "Where a share group starts in a topic that it has not read: `earliest`, `latest`, or an age such as \
          `by_duration:P1DT12H`."),
-    inherited!("share.delivery.count.limit", int(2), "How often a record is delivered before it has failed."),
+    inherited!("share.delivery.count.limit", int(2),
+        "How many times a record is delivered before it counts as failed."),
     inherited!("share.heartbeat.interval.ms", int(1), "How often the members of a share group send heartbeats."),
     key("share.isolation.level", Kind::Choice(&["read_committed", "read_uncommitted"]), "read_uncommitted",
         "With `read_committed`, a share group gets no records of open or aborted transactions."),
     key(ORDERING, Kind::Choice(&["none", "key"]), "none",
-        "With `key`, only the oldest unfinished record of each key is delivered. It can change only while the \
-         group has no members. Kuorum only."),
+        "With `key`, only the oldest unfinished record of each key is delivered. This setting can change only while \
+         the group has no members. Kuorum only."),
     key("share.ordering.on.failure", Kind::Choice(&["block", "skip"]), "block",
         "Whether a record that is rejected or reaches the delivery limit blocks its key, or is skipped. Kuorum only."),
     key("share.ordering.window.records", range(1, 20_000), "20000",
-        "How many unfinished records of a partition an ordered group chooses from. Kuorum only."),
+        "How many unfinished records of a partition a group with `share.ordering=key` considers when it chooses the \
+         next records to deliver. Kuorum only."),
     inherited!("share.partition.max.record.locks", int(100), "How many records of a partition may be in flight."),
     inherited!("share.record.lock.duration.ms", int(1000),
-        "How long a member may hold a record before it is delivered again."),
+        "How long a member may hold a record before the record is delivered again."),
     key("share.renew.acknowledge.enable", Kind::Boolean, "true", "Whether members may renew their locks."),
-    key("share.retry.backoff.max.ms", int(0), "60000", "The longest delay of a released record. Kuorum only."),
+    key("share.retry.backoff.max.ms", int(0), "60000",
+        "The longest delay before a released record is delivered again. Kuorum only."),
     key("share.retry.backoff.ms", int(-1), "-1",
-        "The delay before a released record is delivered again. It doubles with each delivery. -1 means none, or \
-         1000 with `share.ordering=key`. Kuorum only."),
+        "The delay before a released record is delivered again. The delay doubles with each delivery. -1 means no \
+         delay, or 1000 with `share.ordering=key`. Kuorum only."),
     inherited!("share.session.timeout.ms", int(1),
         "How long a member of a share group may send no heartbeat before it is removed."),
     inherited!("streams.assignment.interval.ms", range(0, 15_000), STREAMS_GROUPS),
@@ -102,8 +105,9 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     key(DEAD_LETTER_OWNER, Kind::Text, "",
-        "The principal and address that last set the group's dead-letter settings. Only records that they may read \
-         are copied. Brokers set it, and replace any value in a request. Kuorum only."),
+        "The principal and address that last set the group's dead-letter settings. Only records that this principal \
+         may read are copied into dead letters. Brokers set this value themselves, and replace any value in a \
+         request. Kuorum only."),
     inherited!("share.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     inherited!("streams.acceptable.recovery.lag", Kind::Long { min: 0 }, "10000", STREAMS_GROUPS),
     inherited!("streams.assignor.offload.enable", Kind::Boolean, STREAMS_GROUPS),

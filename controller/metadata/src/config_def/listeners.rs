@@ -48,15 +48,17 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "listener.security.protocol.map", List, Null,
         "The protocol of each listener, as `NAME:PROTOCOL` with `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`. \
          `CONTROLLER`, `ADMIN` and `HTTP` stand for `controller.listener`, `admin.listener` and `http.listener`. \
-         These, `CLIENT` and `INTERNAL` default to `PLAINTEXT`. Use the same map on brokers and controllers.";
+         These three names, `CLIENT` and `INTERNAL` default to `PLAINTEXT`. Use the same map on brokers and \
+         controllers.";
     "inter.broker.listener.name", Text, Null,
         "The listener that other nodes connect to. It may also serve clients. Defaults to `INTERNAL`, or else \
          `PLAINTEXT`.";
     "security.inter.broker.protocol", Text, Null,
         "Selects the listener named after this protocol, instead of `inter.broker.listener.name`.";
     "controller.listener.names", List, "CONTROLLER",
-        "The first name stands for `controller.listener` in the protocol map and in prefixes. Brokers ignore \
-         `listeners` with these names.";
+        "The names of the controllers' listeners. The first name stands for `controller.listener` in \
+         `listener.security.protocol.map` and in `listener.name.<name>.` prefixes. Brokers ignore the entries of \
+         `listeners` that have these names.";
 };
 
 /// Whether a key can be set for one listener, as `listener.name.<name>.<key>`.

@@ -18,14 +18,15 @@ choice!(LogFormat { "text" => Text, "json" => Json });
 pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "node.id", int(0), Required, "The id of this broker or controller.";
     "controller.quorum.voters", List, Null,
-        "The controllers that found the quorum, each as `id@host:port` with the address of its \
-         `controller.listener`. Later it only helps to find them. This or `controller.quorum.bootstrap.servers` is \
-         required.";
+        "The controllers that form the initial quorum, each as `id@host:port` with the address of its \
+         `controller.listener`. Once the quorum exists, nodes use this list only to find the controllers. Either \
+         this setting or `controller.quorum.bootstrap.servers` is required.";
     "controller.quorum.bootstrap.servers", List, Null,
         "The `host:port` of some controllers' `controller.listener`, from which a node learns the current voters.";
     "broker.session.timeout.ms", int(1), Null,
         "How long a broker may send no heartbeat before it is fenced. The active controller's value applies. If \
-         unset: three of the broker's heartbeat intervals, at least 2000, and 9000 right after a controller failover.";
+         unset, the timeout is three of the broker's heartbeat intervals and at least 2000, or 9000 right after a \
+         controller failover.";
     "broker.heartbeat.interval.ms", int(1), "500", "How often a broker sends a heartbeat to the active controller.";
     "log.format", LogFormat::KIND, "text", "The format of the process's log output. Kuorum only.";
 };

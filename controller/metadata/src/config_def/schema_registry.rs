@@ -16,22 +16,26 @@ const TOKEN: &str = "schema.registry.bearer.auth.token";
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     URL, Text, Null,
-        "The schema registry with which the page and the admin API decode records. Several URLs \
-         of one registry are separated by commas. Kuorum only.";
+        "The schema registry with which the web page and the admin API decode records. Several URLs of one registry \
+         are separated by commas. Kuorum only.";
     USER_INFO, Password, Null, "The login at the registry, as `USER:PASSWORD`. Kuorum only.";
     TOKEN, Password, Null, "A bearer token for the registry. Kuorum only.";
     "schema.registry.basic.auth.credentials.source", Choice(&["USER_INFO"]), Null,
-        "Optional, since the login implies it. Kuorum only.";
+        "Selects basic authentication at the registry. Optional, because `schema.registry.basic.auth.user.info` \
+         implies it. Kuorum only.";
     "schema.registry.bearer.auth.credentials.source", Choice(&["STATIC_TOKEN"]), Null,
-        "Optional, since the token implies it. Kuorum only.";
+        "Selects bearer authentication at the registry. Optional, because `schema.registry.bearer.auth.token` \
+         implies it. Kuorum only.";
     "schema.registry.ssl.truststore.location", Text, Null,
-        "The authorities that sign the registry's certificate, if not the system's. Kuorum only.";
+        "The file with the certificate authorities that sign the registry's certificate. Defaults to the system's \
+         authorities. Kuorum only.";
     "schema.registry.ssl.truststore.password", Password, Null,
         "The trust store's password. Kuorum only.";
     "schema.registry.ssl.truststore.certificates", Password, Null,
-        "The authorities as PEM text, instead of a file. Kuorum only.";
+        "The trusted certificate authorities as PEM text, instead of a file. Kuorum only.";
     "schema.registry.ssl.truststore.type", Text, Null,
-        "Optional, since PEM, PKCS12 and JKS are detected. Kuorum only.";
+        "The format of the store. Optional, because PEM, PKCS12 and JKS are detected from the file's content. Kuorum \
+         only.";
     "schema.registry.ssl.keystore.location", Text, Null,
         "The client certificate for the registry, with its key. Kuorum only.";
     "schema.registry.ssl.keystore.password", Password, Null,
@@ -41,9 +45,10 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "schema.registry.ssl.keystore.key", Password, Null,
         "The client certificate's key as PEM text. Kuorum only.";
     "schema.registry.ssl.keystore.type", Text, Null,
-        "Optional, since PEM, PKCS12 and JKS are detected. Kuorum only.";
+        "The format of the store. Optional, because PEM, PKCS12 and JKS are detected from the file's content. Kuorum \
+         only.";
     "schema.registry.ssl.key.password", Password, Null,
-        "The key's password, if not the key store's. Kuorum only.";
+        "The password of the client certificate's private key. Defaults to the key store's password. Kuorum only.";
     "schema.registry.ssl.endpoint.identification.algorithm", Text, "https",
         "If empty, the registry's certificate need not name its host. Kuorum only.";
 };

@@ -49,11 +49,13 @@ settings! {
     pub struct ShareConfig: Broker {
         /// The maximum number of members of a share group.
         max_size: usize = "group.share.max.size", range(1, 1000), "200";
-        /// The maximum number of share sessions. A member has one with each broker that it reads from.
+        /// The maximum number of share sessions. A member has one session with each broker that it
+        /// reads from.
         max_sessions: usize = "group.share.max.share.sessions", int(1), "2000";
         /// How long a write to `__share_group_state` may take.
         write_timeout: Duration = "share.coordinator.write.timeout.ms", int(1), "5000";
-        /// How many updates of a group's state in a partition are stored between two snapshots of it.
+        /// How many updates of a group's state in a partition are stored between two snapshots of
+        /// that state.
         updates_per_snapshot: u32 = "share.coordinator.snapshot.update.records.per.snapshot", range(0, 500), "500";
         /// The memory for decompressed batches that ordered share groups are reading. Kuorum only.
         ordering_cache_bytes: usize = "share.ordering.cache.bytes", long(0), "67108864";

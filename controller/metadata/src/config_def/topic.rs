@@ -146,8 +146,9 @@ settings! {
         retention_ms: Option<i64> = "retention.ms", long(-1), "604800000", synonyms(&[
             is("log.retention.ms"), times("log.retention.minutes", MINUTE), times("log.retention.hours", HOUR),
         ]);
-        /// Whether a replica saves the records that it truncates after an unclean election, or had
-        /// acknowledged with `acks=1`, so that they can be inspected and replayed. Kuorum only.
+        /// Whether a replica saves a copy of the records that it truncates, so that they can be
+        /// inspected and replayed. This applies after an unclean election, and to records that the
+        /// replica had acknowledged with `acks=1`. Kuorum only.
         salvage_enable: bool = "salvage.enable", Boolean, "true", synonyms(&[is("salvage.enable")]);
         /// The maximum size of salvaged data (see `salvage.enable`) that a broker keeps for each
         /// partition; -1 for no limit. The oldest data is deleted first. Kuorum only.
@@ -175,13 +176,14 @@ settings! {
     computed(values: &Lookup<'_>) {}
 }
 
-const COPY_LAG: &str = "No effect: `archive.chunk.bytes` and `archive.chunk.ms` time the uploads.";
+const COPY_LAG: &str =
+    "No effect: `archive.chunk.bytes` and `archive.chunk.ms` decide when records are uploaded.";
 
 /// The topic keys that have no field in [`TopicConfig`].
 pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
     "archive.enable", Boolean, "true",
-        "Whether records are copied to the archive, if `archive.url` is set. Otherwise the topic \
-         is restored empty. Kuorum only.",
+        "Whether records are copied to the archive, if `archive.url` is set. A topic that is not archived is empty \
+         after a restore. Kuorum only.",
         synonyms(&[is("log.archive.enable")]);
     "errors.deadletterqueue.group.enable", Boolean, "false",
         "Whether share groups may write their dead letters to this topic.";
@@ -209,8 +211,8 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
         "Allows turning `remote.storage.enable` off, which deletes the records that only the \
          archive holds.";
     "remote.storage.enable", Boolean, "false",
-        "Whether records beyond the local retention are kept only in the archive. It needs \
-         `archive.url`, and is refused for compacted topics.";
+        "Whether records beyond the local retention are kept only in the archive. This setting needs `archive.url`, \
+         and is refused for compacted topics.";
 };
 
 /// Wraps a function that returns the effective value of a topic config key, given its name.

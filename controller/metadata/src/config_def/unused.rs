@@ -38,16 +38,17 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "metric.reporters", List, "", "No effect: metrics are served at `http.listener`.";
     "config.providers", List, "",
         "No effect: `file`, `directory` and `env` are always available, and `config.providers.<name>.class` declares \
-         another name for one of them. They apply only to a node's own file.";
+         another name for one of them. Providers apply only to a node's own file.";
     "cordoned.log.dirs", List, "", "Only the default is accepted: cordoning a directory is not supported.",
         only_default("cordoning a directory is not supported");
     "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;
     "log.cleaner.io.buffer.size", int(0), "524288", CLEANER;
     "log.cleaner.threads", int(0), "1", CLEANER;
     "follower.fetch.last.tiered.offset.enable", Boolean, "false",
-        "No effect: a new follower of a tiered partition always starts at the archived end.";
+        "No effect: a new follower of a tiered partition always starts where the archived records end.";
     "remote.fetch.max.wait.ms", int(1), "500",
-        "No effect: a fetch waits as long as it asks to, and the download continues for the next.";
+        "No effect: a fetch waits for the archive up to its own maximum wait time, and the download continues for \
+         the next fetch.";
     "remote.log.index.file.cache.total.size.bytes", long(1), "1073741824",
         "No effect: indexes count towards `archive.cache.bytes`.";
     "remote.log.manager.copier.thread.pool.size", int(1), "10", THREADS;
