@@ -13,20 +13,206 @@ const HEAD: &str = "# Health codes
 
 <!-- Generated from controller/metadata/src/health/table.rs. -->
 
-`kuorum status` and the web page report these findings. One cause is one finding, with its
-consequences beneath it, so cure the first. [The runbook](operations.md) has the longer procedures,
-and [monitoring](monitoring.md#what-to-alert-on) sets up the alerts.
+`kuorum status` and the web page report these findings. A finding that another one has caused is
+listed beneath that cause, so fix the cause first. [The runbook](operations.md) has the longer
+procedures, and [monitoring](monitoring.md#what-to-alert-on) sets up the alerts.
 
 | Severity | The cluster is | Alert |
 |---|---|---|
 | critical | not healthy | critical |
 | warning | not healthy | warning |
 | notice | healthy, with a note | warning |
-| info | healthy, with a note | none, unless one is named |
+| info | healthy, with a note | none, unless the code names an alert |
 
 Each code also says whether the cluster or an application is at fault. An application's problem
-stops no [rolling restart](operations.md#restarting-a-broker).
+does not stop a [rolling restart](operations.md#restarting-a-broker).
+
+Some codes use terms that Kafka does not have. *Salvage* is the copy that a replica
+[saves of records before it truncates them](how-to-a-power-cut.md). The [*archive*](archive.md) is
+the object store that holds old records and backups, and a *restore point* is one such backup. A
+[*mirror*](mirrors.md) copies topics from another cluster, its *source*.
 ";
+
+/// The sections of the page, each with the names of its codes.
+const SUBJECTS: &[(&str, &[&str])] = &[
+    (
+        "Partitions and replication",
+        &[
+            "BALANCER_BLOCKED",
+            "BALANCER_OFF",
+            "COMMITTED_RECORDS_TRUNCATED",
+            "LEADERLESS_PARTITIONS",
+            "REPLICAS_COPYING",
+            "REPLICATION_STALLED",
+            "UNDER_MIN_ISR_PARTITIONS",
+            "UNDER_REPLICATED_PARTITIONS",
+            "UNREPLICATED_RECORDS_TRUNCATED",
+        ],
+    ),
+    (
+        "Brokers",
+        &[
+            "BROKERS_NOT_INSPECTED",
+            "BROKERS_OF_ANOTHER_QUORUM",
+            "FENCED_BROKERS",
+            "NO_ACTIVE_BROKER",
+            "OUT_OF_FILE_DESCRIPTORS",
+            "REPLICA_LIMIT_NEAR",
+            "UNCONFIRMED_BROKERS",
+        ],
+    ),
+    (
+        "Controllers and the quorum",
+        &[
+            "CONTROLLERS_UNREACHABLE",
+            "CONTROLLER_FILES_DAMAGED",
+            "CONTROLLER_LOG_REVERTED",
+            "CONTROLLER_MAY_FOUND_CLUSTER",
+            "EVEN_VOTERS",
+            "NOT_A_VOTER",
+            "NO_ACTIVE_CONTROLLER",
+            "RECOVERY_PENDING",
+            "SLOW_QUORUM_DISK",
+            "TWO_QUORUMS",
+            "VOTERS_BEHIND",
+            "VOTERS_MOVED",
+            "VOTERS_OUTDATED",
+            "VOTERS_REPLACED",
+            "VOTER_JOINING",
+        ],
+    ),
+    (
+        "Disks and log files",
+        &[
+            "DAMAGED_LOGS",
+            "DATA_NOT_ON_VOLUME",
+            "DISK_FULL",
+            "DISK_SPACE_LOW",
+            "FILES_REBUILT",
+            "FILES_SET_ASIDE",
+            "LOST_RECORDS",
+            "OFFLINE_LOG_DIRECTORIES",
+            "SLOW_DISK",
+            "STRAY_LOGS",
+            "UNIDENTIFIED_LOGS",
+        ],
+    ),
+    (
+        "Network",
+        &[
+            "ADVERTISED_ADDRESS_UNREACHABLE",
+            "BROKER_LINK_DOWN",
+            "BROKER_UNREACHABLE",
+            "CONNECTION_LIMIT_REACHED",
+            "CONTROLLER_LINK_DOWN",
+            "NEW_CONNECTIONS_FAIL",
+            "SLOW_NAME_LOOKUPS",
+        ],
+    ),
+    (
+        "Topics",
+        &[
+            "INTERNAL_TOPICS_FEW_REPLICAS",
+            "PAGE_CACHE_DURABILITY",
+            "TIMESTAMPS_IN_WRONG_UNIT",
+            "TOPICS_NOT_REPLICATED",
+            "TOPICS_WEAK_DURABILITY",
+        ],
+    ),
+    (
+        "Consumer groups and transactions",
+        &[
+            "GROUP_NEVER_COMMITTED",
+            "GROUP_RECORDS_EXPIRED",
+            "HANGING_TRANSACTIONS",
+            "STUCK_GROUPS",
+            "TOO_FEW_BROKERS_FOR_GROUPS",
+            "TOO_FEW_BROKERS_FOR_TRANSACTIONS",
+        ],
+    ),
+    (
+        "Share groups",
+        &[
+            "DEAD_LETTERS_FAILING",
+            "SHARE_DELIVERY_FAILING",
+            "SHARE_GROUPS_UNKNOWN",
+            "SHARE_KEYS_BLOCKED",
+            "SHARE_LOCKS_EXPIRING",
+            "SHARE_READS_ABORTED",
+            "SHARE_RECORDS_DISCARDED",
+            "SHARE_RECORDS_EXPIRED",
+            "SHARE_TOPIC_COMPACTED",
+            "SHARE_WINDOW_FULL",
+            "TOO_FEW_BROKERS_FOR_SHARE_GROUPS",
+        ],
+    ),
+    (
+        "Security",
+        &[
+            "AUTHORIZER_IN_AUDIT_MODE",
+            "AUTHORIZER_MISSING",
+            "CERTIFICATES_EXPIRING",
+            "CERTIFICATES_NOT_RELOADED",
+            "ISSUER_KEYS_MISSING",
+            "LOGINS_FAILING",
+            "LOGINS_REFUSED",
+            "NODE_PORTS_OPEN",
+            "OPEN_LISTENERS",
+            "REVOCATION_LIST_EXPIRED",
+            "TRUST_STORE_UNUSABLE",
+        ],
+    ),
+    (
+        "Archive and restore",
+        &[
+            "ARCHIVE_AHEAD",
+            "ARCHIVE_BEHIND",
+            "ARCHIVE_DAMAGED",
+            "ARCHIVE_INHERITED",
+            "ARCHIVE_MISSED_DELETION",
+            "ARCHIVE_NEEDS_UPGRADE",
+            "ARCHIVE_NOT_SHARED",
+            "ARCHIVE_OTHER_CLUSTERS",
+            "ARCHIVE_PARTITIONS_FAILING",
+            "ARCHIVE_PREFIX_IN_USE",
+            "ARCHIVE_REPLACED",
+            "ARCHIVE_SHORT_RETENTION",
+            "ARCHIVE_UNAVAILABLE",
+            "ARCHIVE_UNCHECKED",
+            "RESTORE_REFILLING",
+            "RESTORE_UNFINISHED",
+        ],
+    ),
+    (
+        "Mirrors",
+        &[
+            "MIRROR_COMPARING",
+            "MIRROR_GROUP_CONFLICT",
+            "MIRROR_KEEPS_LESS",
+            "MIRROR_LAGGING",
+            "MIRROR_OFFSETS_STALE",
+            "MIRROR_OPENING",
+            "MIRROR_PAUSED",
+            "MIRROR_RECORDS_SALVAGED",
+            "MIRROR_SOURCE_GREW",
+            "MIRROR_SOURCE_TOPIC_MISSING",
+            "MIRROR_SOURCE_UNREACHABLE",
+            "MIRROR_STOPPED",
+            "MIRROR_TOPIC_SKIPPED",
+        ],
+    ),
+    (
+        "Configuration and environment",
+        &[
+            "CLOCK_SKEW",
+            "CONFIG_AWAITS_CONFIRMATION",
+            "CONFIG_FILES_DISAGREE",
+            "LOG_BLOCKED",
+            "OLDER_FEATURE_LEVELS",
+            "ZOOKEEPER_IGNORED",
+        ],
+    ),
+];
 
 fn definitions() -> impl Iterator<Item = &'static Definition> {
     HealthCode::ALL.iter().map(|code| code.definition())
@@ -68,24 +254,40 @@ fn paragraph(text: &str) -> String {
     wrapped
 }
 
+fn section(code: &Definition) -> String {
+    let alert = code.alert.or(general_alert(code.severity));
+    let alert = alert.map_or_else(String::new, |name| format!(", `{name}`"));
+    let (severity, fault) = (code.severity.name(), code.fault.name());
+    let meaning = format!(
+        "*{severity}, {fault}{alert}.* {}.",
+        capitalized(code.meaning)
+    );
+    let remedy = format!("**Remedy:** {}. {}", code.remedy, code.details);
+    let (meaning, remedy) = (paragraph(&meaning), paragraph(remedy.trim_end()));
+    format!("\n### {}\n{meaning}\n\n{remedy}\n", code.name)
+}
+
 fn page() -> String {
-    let mut page = HEAD.to_owned();
-    let mut sorted = Vec::from_iter(definitions());
-    sorted.sort_by_key(|code| code.name);
-    for code in sorted {
-        let alert = code.alert.or(general_alert(code.severity));
-        let alert = alert.map_or_else(String::new, |name| format!(", `{name}`"));
-        let (severity, fault) = (code.severity.name(), code.fault.name());
-        let meaning = format!(
-            "*{severity}, {fault}{alert}.* {}.",
-            capitalized(code.meaning)
-        );
-        let remedy = format!("**Remedy:** {}. {}", code.remedy, code.details);
-        let (meaning, remedy) = (paragraph(&meaning), paragraph(remedy.trim_end()));
-        write!(page, "\n## {}\n{meaning}\n\n{remedy}\n", code.name)
-            .expect("a string takes any text");
+    let (mut contents, mut sections) = (String::new(), String::new());
+    for (subject, names) in SUBJECTS {
+        let anchor = subject.to_lowercase().replace(' ', "-");
+        writeln!(contents, "- [{subject}](#{anchor})").expect("a string takes any text");
+        writeln!(sections, "\n## {subject}").expect("a string takes any text");
+        for name in *names {
+            let code = HealthCode::named(name).unwrap_or_else(|| panic!("there is no code {name}"));
+            sections += &section(code.definition());
+        }
     }
-    page
+    format!("{HEAD}\nThe codes are grouped by subject:\n\n{contents}{sections}")
+}
+
+#[test]
+fn every_code_has_exactly_one_subject() {
+    for code in definitions() {
+        let names = SUBJECTS.iter().flat_map(|(_, names)| *names);
+        let count = names.filter(|name| **name == code.name).count();
+        assert_eq!(count, 1, "{} must be in SUBJECTS once", code.name);
+    }
 }
 
 #[test]

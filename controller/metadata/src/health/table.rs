@@ -45,21 +45,22 @@ const REPLICA_FAULTS: &[HealthCode] = &[
 
 codes! {
     TwoQuorums = "TWO_QUORUMS", Critical, Cluster {
-        meaning: "these addresses belong to different quorums, so clients may write to either cluster",
-        remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. Stop the \
-            controllers from before a recovery. Otherwise correct --admin",
-        details: "Only `kuorum status` can see this, by asking each address. See [a lost first \
+        meaning: "these admin addresses belong to different quorums, so clients may write to either cluster",
+        remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. After a recovery, \
+            stop the controllers of the old quorum. Otherwise correct --admin",
+        details: "Only `kuorum status` can detect two quorums, because it asks each address. See [a lost first \
             node](quorum.md#the-first-node-has-lost-its-disk).",
         alert: Some("KuorumNoActiveController"),
     }
     NotAVoter = "NOT_A_VOTER", Critical, Cluster {
         meaning: "these controllers form a quorum without this controller",
         remedy: "this controller is new, was formatted again or was removed. Admit it with `kuorum quorum add` or \
-            `kuorum quorum replace`, or stop it. Ask one of these for the cluster's health",
-        details: "Do not restart the other controllers until then. See [the quorum](quorum.md).",
+            `kuorum quorum replace`, or stop it. Ask one of the listed controllers for the cluster's health",
+        details: "Do not restart the other controllers until this one is admitted or stopped. See [the \
+            quorum](quorum.md).",
     }
     RecoveryPending = "RECOVERY_PENDING", Critical, Cluster {
-        meaning: "the quorum was recovered, and the brokers serve nothing until that is confirmed",
+        meaning: "the quorum was recovered, and the brokers serve nothing until an operator confirms the recovery",
         remedy: "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
         details: "See [recovery](recovery.md#two-of-three-controllers-are-gone).",
     }
@@ -71,18 +72,20 @@ codes! {
     }
     LostRecords = "LOST_RECORDS", Critical, Cluster {
         meaning: "these offsets were damaged or missing on every replica, and consumers skip them",
-        remedy: "write the records again if you have them, then remove the file to clear this",
-        details: "The file may hold the only copy of those bytes, so move it out of the log directory rather than \
-            delete it. Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the damage \
-            may have the records. See [repairs](repair.md).",
+        remedy: "write the records again if you have them, then remove the file that the finding names to clear the \
+            finding",
+        details: "The file may hold the only copy of the damaged bytes, so move it out of the log directory rather \
+            than delete it. Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the \
+            damage may have the records. See [repairs](repair.md).",
     }
     CommittedRecordsTruncated = "COMMITTED_RECORDS_TRUNCATED", Critical, Cluster {
         meaning: "a replica has truncated records that were or may have been committed, without an unclean \
             election: its leader lacked them, as after a restore from a disk snapshot",
         remedy: "find the records with `kuorum salvage list`, replay those that the topic lacks, and delete the \
-            items. Records that were not salvaged are reported until their broker restarts",
-        details: "This follows when a [restored broker led alone](controller.md#restarted-replicas), or [a newer \
-            snapshot started last](recovery.md#restoring-machines-from-snapshots). See [replaying salvaged \
+            salvage items. Records that were not salvaged are reported until their broker restarts",
+        details: "This happens when a [broker that was restored from a snapshot became leader while the other \
+            replicas were down](controller.md#restarted-replicas), or when [the machine with a newer snapshot \
+            started last](recovery.md#restoring-machines-from-snapshots). See [replaying salvaged \
             records](how-to-a-power-cut.md).",
     }
     OfflineLogDirectories = "OFFLINE_LOG_DIRECTORIES", Critical, Cluster {
@@ -91,12 +94,13 @@ codes! {
         remedy: "the broker's log says what went wrong. A disk that hung is used again once it responds; \
             otherwise repair or replace it and start the broker again",
         details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove it from `log.dirs` to \
-            rebuild its replicas on the others. A disk counts as [hung](controller.md#a-hung-disk) after 5 s.",
+            rebuild its replicas on the broker's other disks. A disk counts as [hung](controller.md#a-hung-disk) \
+            after 5 s.",
         alert: Some("KuorumOfflineLogDirectory"),
     }
     DiskFull = "DISK_FULL", Critical, Cluster {
-        meaning: "a disk has no more than its reserve left: its replicas take no records, and producers are \
-            refused where too few others remain",
+        meaning: "a disk's free space is down to log.dir.reserve.bytes: its replicas take no records, and producers \
+            are refused for partitions that have too few other replicas",
         remedy: "delete topics or records, lower retention, or enlarge the disk; writes resume without a restart. \
             A segment is freed only once none of its records is kept. Do not remove segment files by hand",
         details: "See [a full disk](operations.md#a-disk-is-full).",
@@ -104,8 +108,8 @@ codes! {
     }
     FencedBrokers = "FENCED_BROKERS", Warning, Cluster {
         meaning: "a broker is stopped, cut off, or not caught up yet",
-        remedy: "start it again, or restore its network; its log says why it is not admitted. If it is gone for \
-            good, `kuorum brokers decommission` moves its replicas away and unregisters it",
+        remedy: "start it again, or restore its network; its log says why it is still fenced. If the broker is gone \
+            for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
         details: "Use `systemctl start kuorum-broker` and `journalctl -u kuorum-broker`. See \
             [decommissioning](balancer.md#decommissioning-a-broker).",
         alert: Some("KuorumFencedBrokers"),
@@ -118,14 +122,14 @@ codes! {
     }
     NoActiveBroker = "NO_ACTIVE_BROKER", Critical, Cluster {
         meaning: "no broker is registered and unfenced",
-        remedy: "start a broker; if one runs, its log says why it is not admitted",
+        remedy: "start a broker; if one is running, its log says why it cannot register or is still fenced",
         causes: &[BrokersOfAnotherQuorum, FencedBrokers],
     }
     VotersReplaced = "VOTERS_REPLACED", Warning, Cluster {
         meaning: "another controller runs at a voter's address, and cannot vote in its place",
-        remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum remove ID` \
-            if its id is not used any more. Otherwise start it on its original metadata.log.dir. Until then \
-            do not restart the other controllers: the quorum could lose its majority",
+        remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum remove ID` if \
+            its id is not used any more. Otherwise start it on its original metadata.log.dir. Until the voter is \
+            back, replaced or removed, do not restart the other controllers: the quorum could lose its majority",
         details: "See [the quorum](quorum.md#a-controller-has-lost-its-disk).",
     }
     ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Warning, Cluster {
@@ -140,8 +144,8 @@ codes! {
     }
     NoActiveController = "NO_ACTIVE_CONTROLLER", Critical, Cluster {
         meaning: "no controller is active",
-        remedy: "start controllers until a majority is up; no leader is elected, broker fenced or topic created \
-            until then. If their disks are lost, see docs/recovery.md",
+        remedy: "start controllers until a majority is up; until then no leader is elected, no broker is fenced and \
+            no topic is created. If the controllers' disks are lost, see docs/recovery.md",
         details: "See [what works meanwhile](operations.md#without-a-controller-quorum).",
         alert: Some("KuorumNoActiveController"),
         causes: &[ControllersUnreachable],
@@ -149,18 +153,18 @@ codes! {
     ControllerFilesDamaged = "CONTROLLER_FILES_DAMAGED", Warning, Cluster {
         meaning: "files in a controller's metadata.log.dir are damaged, missing or older copies, so it may not \
             start again",
-        remedy: "check its disk. It writes most files again by itself; if this lasts, follow \"A controller's \
-            files are damaged\" in docs/operations.md",
+        remedy: "check the controller's disk. The controller rewrites most files by itself; if the problem lasts, \
+            follow \"A controller's files are damaged\" in docs/operations.md",
         details: "See [the steps](operations.md#a-controllers-files-are-damaged).",
     }
     VotersMoved = "VOTERS_MOVED", Warning, Cluster {
-        meaning: "a voter answers at a configured address, but not at the one that the quorum records",
-        remedy: "record the new one: `kuorum quorum set-address ID HOST:PORT`",
+        meaning: "a voter answers at a configured address, but not at the address that the quorum has recorded for it",
+        remedy: "record the new address: `kuorum quorum set-address ID HOST:PORT`",
         details: "See [changing addresses](quorum.md#changing-addresses).",
     }
     VotersOutdated = "VOTERS_OUTDATED", Warning, Cluster {
         meaning: "a voter runs a version that does not support the cluster's feature levels",
-        remedy: "upgrade it: a cluster cannot be rolled back once its levels are raised",
+        remedy: "upgrade that controller: a cluster cannot be rolled back once its feature levels are raised",
         details: "See [upgrading](upgrading.md).",
     }
     VotersBehind = "VOTERS_BEHIND", Warning, Cluster {
@@ -177,73 +181,76 @@ codes! {
         alert: Some("KuorumSecurityProblem"),
     }
     TrustStoreUnusable = "TRUST_STORE_UNUSABLE", Critical, Cluster {
-        meaning: "a listener's trust store has no usable issuer for its clients' certificates, so they cannot log \
-            in",
+        meaning: "a listener's trust store has no usable issuer for its clients' certificates, so those clients \
+            cannot log in",
         remedy: "restart no other broker. Reissue the authority's certificate with CA:TRUE and keyCertSign, \
             keeping its name and key, and put it into the trust store, which is reloaded within ten seconds",
-        details: "A store that holds only the clients' own certificates is reported until one of them has logged \
-            in.",
+        details: "A store that holds only the clients' own certificates is reported until one of those clients has \
+            logged in.",
     }
     IssuerKeysMissing = "ISSUER_KEYS_MISSING", Critical, Cluster {
-        meaning: "these nodes have no keys of the token issuer, so OAUTHBEARER logins fail",
-        remedy: "check sasl.oauthbearer.jwks.endpoint.url and the issuer; the node keeps trying. For a private \
-            authority, add ssl.truststore.location to the listener's OAUTHBEARER JAAS line",
+        meaning: "these nodes have not obtained the token issuer's public keys, so OAUTHBEARER logins fail",
+        remedy: "check sasl.oauthbearer.jwks.endpoint.url and the issuer; the node keeps trying. If the issuer uses \
+            a private certificate authority, add ssl.truststore.location to the listener's OAUTHBEARER JAAS line",
         details: "See [logins](security.md#logins).",
         alert: Some("KuorumSecurityProblem"),
     }
     LoginsFailing = "LOGINS_FAILING", Critical, Cluster {
-        meaning: "a listener has refused every login since its broker started, also of clients that other \
-            brokers accept",
-        remedy: "restart no other broker. This one's log and `kuorum doctor` give the reason: correct its \
-            certificate, trust store or SASL settings, or the clients' logins",
-        details: "It takes five refusals, the last within five minutes, and ends with the first login. A client \
-            counts if the same listener of another broker has let its user in, or anybody if it failed before \
-            naming one, and does not refuse it for the same reason. An outdated SCRAM password or an expired \
-            token counts only if two users have one. Other refusals are the note `LOGINS_REFUSED`.",
+        meaning: "a listener has refused every login since its broker started, including the logins of clients that \
+            other brokers accept",
+        remedy: "restart no other broker. This broker's log and `kuorum doctor` give the reason: correct the \
+            listener's certificate, trust store or SASL settings, or the clients' logins",
+        details: "The problem is reported after five refusals, the last within five minutes, and ends with the first \
+            successful login. Another broker is taken to accept a client if its listener of the same name has logged \
+            that user in, and is not refusing the client for the same reason. If the client failed before it named a \
+            user, any login on that listener will do. Refusals for an outdated SCRAM password or an expired token \
+            count only if they affect at least two users. Other refusals are reported as the note `LOGINS_REFUSED`.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing],
     }
     NodePortsOpen = "NODE_PORTS_OPEN", Critical, Cluster {
         meaning: "ACLs are enforced, but whoever reaches these ports can read or change records without a login",
         remedy: "give the nodes certificates with `kuorum security init`, and map CONTROLLER and the inter-broker \
-            listener to SSL without plaintext.allowed, which also closes http.listener (docs/security.md). \
-            With a single broker, you can bind them to loopback instead",
+            listener to SSL without plaintext.allowed, which also closes http.listener (docs/security.md). With a \
+            single broker, you can bind these ports to loopback instead",
         details: "See [the ports](security.md#ports) and [the steps](security.md#securing-a-running-cluster).",
         alert: Some("KuorumSecurityProblem"),
     }
     OutOfFileDescriptors = "OUT_OF_FILE_DESCRIPTORS", Warning, Cluster {
         meaning: "a broker cannot open files or accept connections, and its disk operations wait",
-        remedy: "raise its limit on open files or the machine's (fs.file-max), or stop the process that uses them \
-            up; it resumes by itself",
+        remedy: "raise the open file limit of the broker or of the machine (fs.file-max), or stop the process that \
+            uses up the descriptors; the broker resumes by itself",
     }
     BrokerUnreachable = "BROKER_UNREACHABLE", Warning, Cluster {
-        meaning: "a running broker is cut off from other brokers, so it leads only as a last resort",
+        meaning: "a running broker is cut off from other brokers, so it leads a partition only if no other replica can",
         remedy: "check that broker's firewall and network, and the advertised address and certificate of its \
-            INTERNAL listener; it leads again by itself",
-        details: "An address that leads to another broker counts as unreachable. See [impaired \
+            INTERNAL listener; the broker regains leadership by itself once it is reachable",
+        details: "An address at which a different broker answers counts as unreachable. See [impaired \
             replicas](controller.md#impaired-replicas).",
         alert: Some("KuorumBrokerLinksDown"),
         causes: &[OutOfFileDescriptors],
     }
     BrokerLinkDown = "BROKER_LINK_DOWN", Warning, Cluster {
         meaning: "a link between two running brokers is down, so replicas that need it fall out of sync",
-        remedy: "check the network from the first broker to the INTERNAL listener of the second; the log of the \
-            first has the error",
+        remedy: "check the network from the first broker to the INTERNAL listener of the second; the first broker's \
+            log has the error",
         alert: Some("KuorumBrokerLinksDown"),
     }
     SlowDisk = "SLOW_DISK", Warning, Cluster {
         meaning: "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for it",
-        remedy: "check the disk and what else uses it; until it is repaired, stop that broker or move its \
-            replicas away. If every broker is named, stop none, and repair the storage that they share",
-        details: "For most of the last 30 s, its syncs took over 100 ms and five times as long as the others', or \
-            over 1 s if no other is writing. Or it [hangs and stays online](controller.md#a-hung-disk). \
-            Draining does not help, because writes wait for a drained broker too.",
+        remedy: "check the disk and what else uses it; until the disk is repaired, stop that broker or move its \
+            replicas away. If the finding names every broker, stop none of them, and repair the storage that they \
+            share",
+        details: "A disk is slow if, for most of the last 30 s, its syncs took over 100 ms and five times as long as \
+            those of the other disks, or over 1 s if no other disk is being written. The code also covers a disk \
+            that [hangs and stays online](controller.md#a-hung-disk). Draining does not help, because writes wait \
+            for a drained broker too.",
         alert: Some("KuorumSlowDisk"),
         causes: &[OutOfFileDescriptors],
     }
     DamagedLogs = "DAMAGED_LOGS", Warning, Cluster {
         meaning: "part of a replica's log is damaged or missing, and is not served",
-        remedy: "the broker repairs it from the other replicas: make sure that they run and that it can reach \
-            their `http.listener`, and check its disk",
+        remedy: "the broker repairs the log from the other replicas: make sure that their brokers are running and \
+            that this broker can reach their `http.listener`, and check this broker's disk",
         details: "See [repairs](repair.md), and [what to do without another \
             copy](repair.md#unreadable-bytes-of-a-last-copy).",
     }
@@ -256,27 +263,28 @@ codes! {
         alert: Some("KuorumConnectionLimitNear"),
     }
     ReplicationStalled = "REPLICATION_STALLED", Notice, Cluster {
-        meaning: "in the last hour, a leader handed over because none of its running followers could copy its \
-            records",
-        remedy: "check its network for a wrong MTU or packet loss, then run `kuorum elect-leaders --type \
+        meaning: "in the last hour, a broker gave up the leadership of a partition because none of its running \
+            followers could copy its records",
+        remedy: "check that broker's network for a wrong MTU or packet loss, then run `kuorum elect-leaders --type \
             preferred`",
-        details: "It is listed as a problem while the broker is out of sync. See [a leader that cannot \
+        details: "The finding is a problem, not a note, while the broker is out of sync. See [a leader that cannot \
             commit](controller.md#a-leader-that-cannot-commit).",
     }
     BrokersNotInspected = "BROKERS_NOT_INSPECTED", Warning, Cluster {
         meaning: "these brokers have not answered this controller on their http.listener, so the report may miss \
             their damaged logs, groups and transactions",
-        remedy: "if it lasts, check that they run, and open that port to the controllers and the other brokers; \
-            repairs need it too",
-        details: "With several machines, it must not listen on loopback: requests then reach another broker, which \
-            refuses them. It is only a note if nothing but a broker's groups is missing.",
+        remedy: "if the problem lasts, check that the brokers are running, and open their http.listener port to the \
+            controllers and the other brokers; log repairs need that port too",
+        details: "In a cluster of several machines, `http.listener` must not be a loopback address: requests would \
+            reach a different broker, which refuses them. The finding is only a note if the report lacks nothing but \
+            a broker's groups.",
         causes: &[OfflineLogDirectories, UnconfirmedBrokers, NewConnectionsFail, OutOfFileDescriptors,
             BrokerUnreachable, SlowDisk],
     }
     LeaderlessPartitions = "LEADERLESS_PARTITIONS", Critical, Cluster {
         meaning: "no replica with all committed records is alive",
-        remedy: "start the brokers in their isr and elr",
-        details: "`kuorum status` names them. If none will return, [force an \
+        remedy: "start the brokers in these partitions' ISR and ELR (eligible leader replicas)",
+        details: "`kuorum status` names the brokers. If none of them will return, [force an \
             election](operations.md#forcing-an-unclean-election).",
         alert: Some("KuorumOfflinePartitions"),
         causes: REPLICA_FAULTS,
@@ -291,7 +299,7 @@ codes! {
     }
     UnderReplicatedPartitions = "UNDER_REPLICATED_PARTITIONS", Warning, Cluster {
         meaning: "a replica is down or too far behind",
-        remedy: "start the brokers that are down, and stop no other until they have caught up",
+        remedy: "start the brokers that are down, and stop no other broker until they have caught up",
         details: "See [restarting a broker](operations.md#restarting-a-broker).",
         alert: Some("KuorumUnderReplicated"),
         causes: REPLICA_FAULTS,
@@ -306,64 +314,67 @@ codes! {
     TooFewBrokersForGroups = "TOO_FEW_BROKERS_FOR_GROUPS", Critical, Cluster {
         meaning: "the internal topic of consumer groups needs more replicas than there are brokers",
         remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "It is only a note, unless a client has needed the topic in the last five minutes.",
+        details: "The finding is only a note, unless a client has needed the topic in the last five minutes.",
     }
     TooFewBrokersForTransactions = "TOO_FEW_BROKERS_FOR_TRANSACTIONS", Critical, Cluster {
         meaning: "the internal topic of transactions needs more replicas than there are brokers",
         remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "It is only a note, unless a client has needed the topic in the last five minutes. A \
+        details: "The finding is only a note, unless a client has needed the topic in the last five minutes. A \
             `transaction.state.log.min.isr` above the replication factor means all replicas.",
     }
     TooFewBrokersForShareGroups = "TOO_FEW_BROKERS_FOR_SHARE_GROUPS", Critical, Cluster {
         meaning: "the internal topic of share groups needs more replicas than there are brokers",
         remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "It is only a note, unless a client has needed the topic in the last five minutes.",
+        details: "The finding is only a note, unless a client has needed the topic in the last five minutes.",
     }
     HangingTransactions = "HANGING_TRANSACTIONS", Warning, Cluster {
         meaning: "a transaction is open in a partition, and its coordinator does not end it: read_committed \
             consumers are blocked",
-        remedy: "`kuorum transactions find-hanging` lists those that you may see, and how to abort them",
+        remedy: "`kuorum transactions find-hanging` lists the hanging transactions that you are authorized to see, \
+            and how to abort them",
         details: "See [waiting for a transaction](exactly-once.md#a-consumer-waits-for-a-transaction).",
         alert: Some("KuorumHangingTransactions"),
     }
     ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", Warning, Cluster {
         meaning: "the archive cannot be used, so uploads, local retention and compaction may be waiting",
-        remedy: "check the store, and the nodes' archive.* settings and permissions. The work resumes by itself",
+        remedy: "check the object store, and the nodes' archive.* settings and permissions. The work resumes by itself",
         details: "The cause can be a wrong key, a missing bucket, throttling or an outage. See [what waits \
             meanwhile](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveNotShared = "ARCHIVE_NOT_SHARED", Warning, Cluster {
-        meaning: "the nodes do not all use one store. Uploads and local retention wait while a broker differs from \
-            the active controller",
+        meaning: "the nodes do not all use the same object store. Uploads and local retention wait while a broker \
+            uses a different store than the active controller",
         remedy: "give every node the same archive.url and archive.endpoint, or mount the same directory",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveReplaced = "ARCHIVE_REPLACED", Warning, Cluster {
-        meaning: "the store lacks what this cluster has archived, so uploads and local retention wait",
-        remedy: "set the former archive.url, mount its directory, or copy all objects to the new one. If they are \
-            lost, see docs/archive.md#starting-again",
+        meaning: "the object store lacks the objects that this cluster has archived, so uploads and local retention \
+            wait",
+        remedy: "set the former archive.url, mount its directory, or copy all objects to the new location. If the \
+            objects are lost, see docs/archive.md#starting-again",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchivePrefixInUse = "ARCHIVE_PREFIX_IN_USE", Warning, Cluster {
-        meaning: "a cluster that was started from a copy of this one's disks writes under the same prefix. Their \
-            restore points are mixed, and no object is deleted",
-        remedy: "stop the copy, then run `kuorum archive create-point`",
+        meaning: "a cluster that was started from a copy of this one's disks writes under the same prefix. The \
+            restore points of the two clusters are mixed, and no object is deleted",
+        remedy: "stop the copied cluster, then run `kuorum archive create-point`",
         details: "Remove `archive.url` before you start such a copy.",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveAhead = "ARCHIVE_AHEAD", Warning, Cluster {
-        meaning: "the archive has restore points from after this cluster's state, as when its disks were put back \
-            from snapshots. No point is written or deleted, so that those stay the newest",
-        remedy: "restore from the newer points, or keep this state and give it a new prefix: see \
-            docs/archive.md#the-archive-is-ahead",
+        meaning: "the archive has restore points that are newer than this cluster's state, as when the cluster's \
+            disks were restored from snapshots. No restore point is written or deleted, so that the existing ones \
+            stay the newest",
+        remedy: "restore from the newer restore points, or keep the current state and give the cluster a new archive \
+            prefix: see docs/archive.md#the-archive-is-ahead",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveDamaged = "ARCHIVE_DAMAGED", Warning, Cluster {
         meaning: "objects that topics or restore points need are missing, damaged or inaccessible",
-        remedy: "remove any lifecycle rule that expires objects, bring these back from the bucket's versions or \
-            replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for new \
-            points",
+        remedy: "remove any lifecycle rule that expires objects, bring the listed objects back from the bucket's \
+            versions or replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for \
+            new restore points",
         details: "Missing objects are looked for every six hours, and when the archive has moved. See [objects \
             that are lost for good](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
@@ -371,107 +382,112 @@ codes! {
     ArchiveMissedDeletion = "ARCHIVE_MISSED_DELETION", Warning, Cluster {
         meaning: "these topics were deleted without a complete restore point, so a restore lacks their newest \
             records",
-        remedy: "if that was a mistake, see docs/operations.md#getting-deleted-records-back at once. This problem \
-            ends after ten minutes",
+        remedy: "if the deletion was a mistake, see docs/operations.md#getting-deleted-records-back at once. This \
+            problem ends after ten minutes",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveUnchecked = "ARCHIVE_UNCHECKED", Warning, Cluster {
         meaning: "the check that all nodes can use the archive has not finished, as for a few seconds after a \
             failover",
-        remedy: "if it lasts, check the named nodes, and whether the store responds",
+        remedy: "if the problem lasts, check the named nodes, and whether the object store responds",
         alert: Some("KuorumArchiveProblem"),
         causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable, BrokersNotInspected],
     }
     ArchivePartitionsFailing = "ARCHIVE_PARTITIONS_FAILING", Warning, Cluster {
         meaning: "these replicas cannot write to the archive or read from it",
-        remedy: "remove the cause that each one names. They retry, and keep what is not archived",
+        remedy: "fix the cause that is shown for each replica. The replicas retry, and keep the records that are not \
+            archived yet",
         alert: Some("KuorumArchiveProblem"),
         causes: &[DamagedLogs, ArchiveUnavailable, ArchiveNotShared, ArchiveReplaced, ArchiveDamaged],
     }
     ArchiveBehind = "ARCHIVE_BEHIND", Critical, Cluster {
-        meaning: "the newest restore point is more than three intervals old, and a disaster would lose everything \
-            since",
-        remedy: "remove the cause that is named. If that is a partition without a leader, bring one back, or \
-            exclude its topic with archive.enable=false",
-        details: "A point needs the store, and a leader for the internal topics and those that transactions use.",
+        meaning: "the newest restore point is older than three times archive.interval.ms, and a disaster would lose \
+            everything written since",
+        remedy: "fix the cause that the finding names. If the cause is a partition without a leader, start one of \
+            its replicas, or exclude its topic with archive.enable=false",
+        details: "Writing a restore point needs the object store, and leaders for the internal topics and for the \
+            topics that transactions use.",
         alert: Some("KuorumArchiveBehind"),
         causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, ArchiveUnavailable,
             ArchiveNotShared, ArchiveReplaced, ArchiveAhead],
     }
     MirrorSourceUnreachable = "MIRROR_SOURCE_UNREACHABLE", Warning, Cluster {
-        meaning: "the sources of these mirrors are away, or refuse the login or a request",
-        remedy: "`kuorum mirrors status NAME` has the error. Copying goes on by itself once it is gone; new \
+        meaning: "the source clusters of these mirrors are unreachable, or refuse the login or a request",
+        remedy: "`kuorum mirrors status NAME` has the error. Copying resumes by itself once the error is fixed; new \
             credentials are set with `kuorum mirrors update`",
         details: "If the source is gone, [fail over](disaster-recovery.md#failing-over).",
         alert: Some("KuorumMirrorSourceUnreachable"),
     }
     MirrorStopped = "MIRROR_STOPPED", Critical, Cluster {
         meaning: "these partitions no longer copy their source, because they could not stay identical to it",
-        remedy: "`kuorum mirrors status NAME` says why. Resume or recopy them, or fail their topics over",
-        details: "No group's offsets are copied meanwhile. See [stopped partitions](mirrors.md#stopped-partitions) \
-            and [resuming](mirrors.md#resuming-and-recopying).",
+        remedy: "`kuorum mirrors status NAME` says why. Resume or recopy the partitions, or fail their topics over",
+        details: "No group's offsets are copied while a partition is stopped. See [stopped \
+            partitions](mirrors.md#stopped-partitions) and [resuming](mirrors.md#resuming-and-recopying).",
         alert: Some("KuorumMirrorStopped"),
     }
     MirrorSourceGrew = "MIRROR_SOURCE_GREW", Critical, Application {
-        meaning: "records were written to the source after these partitions were promoted, and are not here",
+        meaning: "records were written to the source after these partitions were promoted, and are missing from this \
+            cluster",
         remedy: "stop the source's producers, list the records with `kuorum mirrors verify NAME`, and delete the \
-            mirror once they are dealt with",
-        details: "See [saving them](disaster-recovery.md#when-the-first-site-returns).",
+            mirror once you have dealt with those records",
+        details: "See [saving the records](disaster-recovery.md#when-the-first-site-returns).",
         alert: Some("KuorumMirrorSourceGrew"),
     }
     MirrorRecordsSalvaged = "MIRROR_RECORDS_SALVAGED", Warning, Cluster {
         meaning: "a recopy or fail-back has moved these records to salvage, which may be their only copy",
-        remedy: "export or replay those that you need with `kuorum salvage`, then delete the items",
+        remedy: "export or replay the records that you need with `kuorum salvage`, then delete the salvage items",
     }
     MirrorComparing = "MIRROR_COMPARING", Warning, Cluster {
         meaning: "these partitions copy nothing until their logs have been compared with their source",
-        remedy: "wait with `kuorum mirrors status NAME --wait`. They need the source, a leader and enough \
-            replicas in sync",
+        remedy: "wait with `kuorum mirrors status NAME --wait`. The comparison needs the source cluster, a leader \
+            and enough replicas in sync",
         causes: &[MirrorSourceUnreachable],
     }
     MirrorLagging = "MIRROR_LAGGING", Warning, Cluster {
-        meaning: "these partitions are over a minute behind their source, or have no leader that could tell",
+        meaning: "these partitions are over a minute behind their source, or have no leader to report their lag",
         remedy: "`kuorum mirrors status NAME` shows the lag. Check the source, the network and the throttle",
-        details: "The source's quotas can hold it back too.",
+        details: "The source's quotas can slow a mirror down too.",
         alert: Some("KuorumMirrorBehind"),
         causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, MirrorSourceUnreachable],
     }
     MirrorKeepsLess = "MIRROR_KEEPS_LESS", Warning, Cluster {
         meaning: "these mirrors delete records that their source keeps, so a failover would lose them",
-        remedy: "`kuorum mirrors status NAME` names the topics. Raise their retention, then copy anew what was \
-            deleted",
+        remedy: "`kuorum mirrors status NAME` names the topics. Raise their retention, then recopy them with \
+            --from-start to get the deleted records back",
         details: "See [own retention](mirrors.md#own-retention).",
     }
     MirrorTopicSkipped = "MIRROR_TOPIC_SKIPPED", Warning, Cluster {
         meaning: "these mirrors select topics or partitions of their source that they cannot copy",
         remedy: "`kuorum mirrors status NAME` names the topics and the causes",
-        details: "Usually a local topic has the name. Delete that, or exclude the name with `!NAME`.",
+        details: "Usually a local topic has the same name. Delete the local topic, or exclude the name from the \
+            mirror with `!NAME`.",
         alert: Some("KuorumMirrorSkipsTopics"),
     }
     MirrorOffsetsStale = "MIRROR_OFFSETS_STALE", Warning, Cluster {
         meaning: "the groups' offsets of these mirrors are over a minute old, so a failover would repeat work",
-        remedy: "`kuorum mirrors status NAME` says what holds them back. End that partition's open transaction at \
-            the source, let it catch up, or fail its topic over",
+        remedy: "`kuorum mirrors status NAME` names the partition that holds the offsets back. End that partition's \
+            open transaction at the source, let the partition catch up, or fail its topic over",
         details: "See [groups](mirrors.md#groups).",
         alert: Some("KuorumMirrorOffsetsStale"),
         causes: &[MirrorSourceUnreachable, MirrorStopped, MirrorLagging],
     }
     MirrorGroupConflict = "MIRROR_GROUP_CONFLICT", Warning, Application {
         meaning: "groups of these mirrors are used in both clusters, and do not get the source's offsets",
-        remedy: "`kuorum mirrors status NAME` names them. Stop them on one side, then run `kuorum mirrors \
-            promote` or `follow` with --group",
+        remedy: "`kuorum mirrors status NAME` names the groups. Stop their consumers in one of the clusters, then \
+            run `kuorum mirrors promote` or `follow` with --group",
         details: "See [moving a group](mirrors.md#moving-a-group).",
     }
     MirrorOpening = "MIRROR_OPENING", Warning, Cluster {
         meaning: "these partitions were promoted or failed over, and do not accept producers yet",
-        remedy: "they open once they have a leader and enough replicas in sync: start the missing brokers",
+        remedy: "the partitions accept producers once they have a leader and enough replicas in sync: start the \
+            missing brokers",
         causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
     }
     ShareDeliveryFailing = "SHARE_DELIVERY_FAILING", Warning, Cluster {
         meaning: "the members of a share group get no records from a partition",
         remedy: "resolve the cluster's other problems first, then read the log of the partition's leader",
-        details: "The log cannot be read, the group's state cannot be stored, or `share.memory.max.bytes` is used \
-            up and must be raised.",
+        details: "Either the partition's log cannot be read, the group's state cannot be stored, or \
+            `share.memory.max.bytes` is used up and must be raised.",
         alert: Some("KuorumShareDeliveryFailing"),
         causes: &[DamagedLogs, LeaderlessPartitions, UnderMinIsrPartitions, TooFewBrokersForShareGroups,
             ArchiveUnavailable],
@@ -479,13 +495,13 @@ codes! {
     ShareGroupsUnknown = "SHARE_GROUPS_UNKNOWN", Warning, Cluster {
         meaning: "a coordinator or a partition's leader did not report in time, so share groups may have problems \
             that are not shown",
-        remedy: "this passes within seconds after a failover. Otherwise check the brokers",
+        remedy: "after a failover, the problem ends within seconds. Otherwise check the brokers",
         causes: &[FencedBrokers, UnconfirmedBrokers, BrokersNotInspected, LeaderlessPartitions],
     }
     DeadLettersFailing = "DEAD_LETTERS_FAILING", Warning, Application {
         meaning: "a share group's dead letters cannot be written, so their records stay unfinished and retention \
             may delete them",
-        remedy: "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the letters are \
+        remedy: "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the writes are \
             retried automatically",
         details: "See [dead letters](queues.md#dead-letters).",
         alert: Some("KuorumDeadLettersFailing"),
@@ -494,33 +510,33 @@ codes! {
     ShareKeysBlocked = "SHARE_KEYS_BLOCKED", Warning, Application {
         meaning: "a record of an ordered share group was rejected or reached the delivery limit, so the later \
             records of its key are not delivered",
-        remedy: "`kuorum groups describe GROUP` lists the records. Those that workers released are still retried. \
-            For the others, fix the cause and run `kuorum groups retry GROUP --all`, or give a record up \
-            with `kuorum groups skip`",
+        remedy: "`kuorum groups describe GROUP` lists the records. Records that consumers released are still \
+            retried. For the other records, fix the cause and run `kuorum groups retry GROUP --all`, or give a record \
+            up with `kuorum groups skip`",
         details: "See [blocked keys](queues.md#blocked-keys).",
         alert: Some("KuorumShareKeysBlocked"),
     }
     DiskSpaceLow = "DISK_SPACE_LOW", Notice, Cluster {
         meaning: "a disk is nearly full",
-        remedy: "lower retention, move replicas or enlarge it before it stops taking records",
+        remedy: "lower retention, move replicas or enlarge the disk before it stops taking records",
         details: "See [the thresholds](operations.md#a-disk-is-full).",
         alert: Some("KuorumDiskSpaceLow"),
     }
     AdvertisedAddressUnreachable = "ADVERTISED_ADDRESS_UNREACHABLE", Notice, Cluster {
-        meaning: "the active controller cannot connect to this address, or gets no response from it, while those \
-            of other brokers work",
-        remedy: "if clients cannot either, correct advertised.listeners, the firewall or the load balancer, and \
-            drain the broker until then",
-        details: "It connects to every client listener each 5 s, and sends ApiVersions to those without TLS. \
-            This one failed twice, at a step that at least half of the brokers passed. An address that \
-            two brokers advertise fails for the one that registered later. No leader moves, because clients \
-            may see another network.",
+        meaning: "the active controller cannot connect to this address, or gets no response from it, while the \
+            addresses of other brokers work",
+        remedy: "if clients cannot connect either, correct advertised.listeners, the firewall or the load balancer, \
+            and drain the broker until the address works",
+        details: "The active controller connects to every client listener every 5 s, and sends ApiVersions to the \
+            listeners without TLS. An address is reported when it has failed twice at a step that at least half of \
+            the brokers passed. If two brokers advertise the same address, the broker that registered later is \
+            reported. Leadership does not move, because clients may use a different network than the controller.",
         causes: &[OutOfFileDescriptors, ConnectionLimitReached],
     }
     ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
-        meaning: "these nodes cannot reach a controller that is up, so the next failover may fence a broker or \
-            fail",
-        remedy: "check firewalls and routes to its controller.listener",
+        meaning: "these nodes cannot reach a controller that is up, so the next controller failover may fail, or \
+            cause a broker to be fenced",
+        remedy: "check firewalls and routes to that controller's controller.listener",
     }
     SlowNameLookups = "SLOW_NAME_LOOKUPS", Notice, Cluster {
         meaning: "name lookups (DNS) are slow or fail; these nodes use the last good answers, and will be slow to \
@@ -531,14 +547,15 @@ codes! {
     SlowQuorumDisk = "SLOW_QUORUM_DISK", Notice, Cluster {
         meaning: "slow syncs delay the quorum, and can prevent elections",
         remedy: "check the disk of metadata.log.dir, and what else uses it",
-        details: "A write took longer than [`quorum.election.timeout.max.ms`](quorum.md#slow-disks-and-links), or \
-            each of the last five took over 100 ms and five times as long as the others'.",
+        details: "A controller is reported if one write took longer than \
+            [`quorum.election.timeout.max.ms`](quorum.md#slow-disks-and-links), or if each of its last five writes \
+            took over 100 ms and five times as long as those of the other controllers.",
     }
     ClockSkew = "CLOCK_SKEW", Notice, Cluster {
         meaning: "clocks disagree or have jumped forward; after six hours, brokers expire records and offsets by \
             the time that most controllers have",
-        remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks within six hours; restart \
-            no node before that",
+        remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks within six hours; restart no \
+            node until the clocks are correct",
         details: "The note shows how far each node's clock is ahead or behind. The reference is the time that most \
             brokers use for retention, and a difference below a minute shows as 0. Any of the clocks may be the \
             right one. A broker that [keeps an earlier \
@@ -547,39 +564,39 @@ codes! {
     LogBlocked = "LOG_BLOCKED", Notice, Cluster {
         meaning: "the stderr of these nodes fails or is not read, so their log lines are delayed or lost; records \
             are not affected",
-        remedy: "free the log's disk, or restart its reader",
+        remedy: "free space on the disk that stderr is written to, or restart the process that reads stderr",
         details: "See [logs](monitoring.md#logs).",
         alert: Some("KuorumLogLinesLost"),
     }
     ControllerLogReverted = "CONTROLLER_LOG_REVERTED", Notice, Cluster {
-        meaning: "within the last hour, a controller came back without entries that it had acknowledged, and was \
-            sent them again",
-        remedy: "unless it was restored from a copy, its disk loses synced writes and should be replaced",
+        meaning: "within the last hour, a controller came back without metadata log entries that it had \
+            acknowledged, and the quorum's leader sent them again",
+        remedy: "unless the controller was restored from a copy, its disk loses synced writes and should be replaced",
     }
     UnreplicatedRecordsTruncated = "UNREPLICATED_RECORDS_TRUNCATED", Notice, Cluster {
-        meaning: "a leader was replaced before it had replicated records that it acknowledged with acks=1; a \
-            replay from salvage may repeat some that their producers have sent again",
-        remedy: "replay or export the items that you need with `kuorum salvage`, then delete them; to lose no \
-            record, produce with acks=all",
-        details: "The note ends when the items are deleted or expire. Records that were not salvaged are reported \
-            until their broker restarts. See [what is \
+        meaning: "a leader was replaced before it had replicated records that it acknowledged with acks=1; a replay \
+            from salvage may duplicate records that their producers have sent again",
+        remedy: "replay or export the salvage items that you need with `kuorum salvage`, then delete them; to lose \
+            no record, produce with acks=all",
+        details: "The note ends when the salvage items are deleted or expire. Records that were not salvaged are \
+            reported until their broker restarts. See [what is \
             salvaged](how-to-a-power-cut.md#records-acknowledged-with-acks1).",
     }
     FilesSetAside = "FILES_SET_ASIDE", Notice, Cluster {
         meaning: "a broker cut damaged bytes from a log when it started",
-        remedy: "check its disk, and remove the file once the replica is in sync",
+        remedy: "check that broker's disk, and remove the file that holds those bytes once the replica is in sync",
         details: "See [repairs](repair.md).",
     }
     FilesRebuilt = "FILES_REBUILT", Notice, Cluster {
         meaning: "these files were damaged or outdated, and their broker has replaced them",
-        remedy: "check its disk. The note ends when the broker restarts",
-        details: "They are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
-            [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's \
-            topics.",
+        remedy: "check that broker's disk. The note ends when the broker restarts",
+        details: "The files are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
+            [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's topics.",
     }
     ConfigFilesDisagree = "CONFIG_FILES_DISAGREE", Notice, Cluster {
-        meaning: "a value stays in force until the config files of all nodes are known and agree, and retention \
-            meanwhile keeps what any file would keep",
+        meaning: "the nodes' config files disagree on a cluster-wide setting, or a node's file is unknown. The \
+            current value stays in force until all files are known and agree, and retention meanwhile keeps what any \
+            file would keep",
         remedy: "correct the files and restart those nodes. Start, upgrade or remove a node whose file is unknown",
         details: "See [defaults in files](operations.md#defaults-in-files).",
         causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable],
@@ -587,42 +604,44 @@ codes! {
     ConfigAwaitsConfirmation = "CONFIG_AWAITS_CONFIRMATION", Notice, Cluster {
         meaning: "the brokers' files have values that earlier releases ignored, and that could lose records or \
             refuse writes",
-        remedy: "remove those lines and restart the brokers, or confirm each with `kuorum configs`",
+        remedy: "remove those lines and restart the brokers, or confirm each value with `kuorum configs`",
         details: "See [defaults in files](operations.md#defaults-in-files).",
     }
     CertificatesNotReloaded = "CERTIFICATES_NOT_RELOADED", Notice, Cluster {
         meaning: "a changed key store, trust store or revocation list cannot work, so the previous one stays in \
             use",
-        remedy: "a restart would end that, so repair the file first",
+        remedy: "repair the file before you restart the node, because a restart discards the previous version",
         details: "See [reloading](security.md#reloading-and-expiry).",
         alert: Some("KuorumCertificateNotReloaded"),
     }
     RevocationListExpired = "REVOCATION_LIST_EXPIRED", Notice, Cluster {
-        meaning: "the list still applies, but certificates that were revoked since can connect",
+        meaning: "a certificate revocation list has expired. It still applies, but clients whose certificates were \
+            revoked after it was issued can connect",
         remedy: "replace the file at ssl.crl.location; it is reloaded without a restart",
         alert: Some("KuorumRevocationListExpired"),
     }
     AuthorizerMissing = "AUTHORIZER_MISSING", Notice, Cluster {
-        meaning: "other nodes apply ACLs, but through these any user can do anything, including changing passwords \
-            and ACLs",
+        meaning: "other nodes apply ACLs, but through these nodes any user can do anything, including changing \
+            passwords and ACLs",
         remedy: "set authorizer.class.name on every broker and controller",
-        details: "Set `super.users` with it.",
+        details: "Set `super.users` at the same time.",
     }
     ControllerMayFoundCluster = "CONTROLLER_MAY_FOUND_CLUSTER", Notice, Cluster {
-        meaning: "a controller's settings name only itself, so on an empty volume it would found a second cluster",
+        meaning: "a controller's settings list no other controller, so on an empty volume it would bootstrap a \
+            second cluster",
         remedy: "remove its controller.quorum.voters, list all controllers in \
             controller.quorum.bootstrap.servers, and restart it",
         details: "See [a lost first node](quorum.md#the-first-node-has-lost-its-disk).",
     }
     DataNotOnVolume = "DATA_NOT_ON_VOLUME", Notice, Cluster {
         meaning: "a container has a volume, but its data is elsewhere",
-        remedy: "stop it, copy the data to the volume with `docker cp -a`, and set log.dirs",
+        remedy: "stop the container, copy the data to the volume with `docker cp -a`, and set log.dirs",
         details: "See [the data directory](server.md#the-data-directory).",
     }
     ReplicaLimitNear = "REPLICA_LIMIT_NEAR", Notice, Cluster {
         meaning: "these brokers hold 80 % or more of their replica limit, which is half of their open file limit; \
             topics that do not fit are refused",
-        remedy: "raise the open file limit (ulimit -Hn) and restart them, or add brokers",
+        remedy: "raise the open file limit (ulimit -Hn) and restart these brokers, or add brokers",
         details: "See [the limit](operations.md#how-many-replicas).",
     }
     BalancerBlocked = "BALANCER_BLOCKED", Notice, Cluster {
@@ -632,18 +651,19 @@ codes! {
         causes: &[FencedBrokers, UnconfirmedBrokers, LeaderlessPartitions, UnderMinIsrPartitions],
     }
     InternalTopicsFewReplicas = "INTERNAL_TOPICS_FEW_REPLICAS", Notice, Cluster {
-        meaning: "losing one broker can stop consumer groups or transactions, and losing its disk can lose their \
-            state",
+        meaning: "the internal topics have few replicas: losing one broker can stop consumer groups or transactions, \
+            and losing its disk can lose their state",
         remedy: "add replicas with `kuorum topics replicate`",
-        details: "This follows growing from one node. See [adding replicas](operations.md#adding-replicas).",
+        details: "This happens when a cluster has grown from one node. See [adding \
+            replicas](operations.md#adding-replicas).",
     }
     ArchiveShortRetention = "ARCHIVE_SHORT_RETENTION", Notice, Cluster {
         meaning: "archive.retention.ms is less than archive.interval.ms, so every restore point but the newest is \
             deleted after a day",
-        remedy: "raising it keeps those that are still there",
+        remedy: "raise archive.retention.ms to keep the restore points that still exist",
     }
     ArchiveNeedsUpgrade = "ARCHIVE_NEEDS_UPGRADE", Notice, Cluster {
-        meaning: "nothing is archived yet",
+        meaning: "nothing is archived yet, because the cluster's feature levels do not support the archive",
         remedy: "finish the upgrade with `kuorum features upgrade`",
     }
     RestoreUnfinished = "RESTORE_UNFINISHED", Notice, Cluster {
@@ -652,30 +672,30 @@ codes! {
     }
     MirrorSourceTopicMissing = "MIRROR_SOURCE_TOPIC_MISSING", Notice, Cluster {
         meaning: "these mirrors have topics that their source no longer lists",
-        remedy: "`kuorum mirrors status NAME` names them. Fail a topic over to keep or delete the copy, or give \
-            the login its right back",
+        remedy: "`kuorum mirrors status NAME` names the topics. Fail a topic over, then keep or delete the copy. If \
+            the topic still exists at the source, restore the mirror's permission for it",
     }
     MirrorPaused = "MIRROR_PAUSED", Notice, Cluster {
-        meaning: "these mirrors copy nothing, and stop if the source deletes records meanwhile that they have not \
-            copied",
+        meaning: "these mirrors are paused and copy nothing. A partition stops if the source deletes records that \
+            the mirror has not copied yet",
         remedy: "run `kuorum mirrors resume NAME`",
         alert: Some("KuorumMirrorPaused"),
     }
     GroupRecordsExpired = "GROUP_RECORDS_EXPIRED", Notice, Application {
-        meaning: "records were deleted before these consumer groups had read them. A consumer that starts now goes \
-            where its auto.offset.reset says",
+        meaning: "records were deleted before these consumer groups had read them. A consumer that starts now resets \
+            its position according to auto.offset.reset",
         remedy: "raise the topic's retention, and restore the topic under another name if you need the records. \
             The note ends when the group commits, is reset or is deleted",
         details: "See [restoring a topic](recovery.md#restoring-a-topic). In a cluster that uses transactions, a \
-            single deleted offset is not reported, because it may be a marker.",
+            single deleted offset is not reported, because it may be a transaction marker.",
     }
     GroupNeverCommitted = "GROUP_NEVER_COMMITTED", Notice, Application {
-        meaning: "these consumer groups have had members for a minute or more, and their topics have records, but \
-            none has committed an offset",
-        remedy: "read the consumers' logs: they may fail on their first record",
+        meaning: "these consumer groups have had members for a minute or more, and their topics have records, but no \
+            member has committed an offset",
+        remedy: "read the consumers' logs: the consumers may be failing on their first record",
         details: "A consumer that starts at the end of an idle topic looks the same until its first commit. Groups \
-            of `kafka-console-consumer` are left out. The note stays after the members have left, until the \
-            group commits or is deleted. `kuorum groups describe` names its clients.",
+            of `kafka-console-consumer` are left out. The note stays after the members have left, until the group \
+            commits or is deleted. `kuorum groups describe` names the group's clients.",
     }
     StuckGroups = "STUCK_GROUPS", Notice, Application {
         meaning: "these consumer groups have members but make no progress",
@@ -686,91 +706,92 @@ codes! {
         causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
     }
     ShareLocksExpiring = "SHARE_LOCKS_EXPIRING", Notice, Application {
-        meaning: "in the last five minutes, workers held records for longer than their locks, so those may be \
-            processed twice",
-        remedy: "lower the workers' max.poll.records, renew the locks, or raise share.record.lock.duration.ms. If \
-            a worker hangs, restart it",
+        meaning: "in the last five minutes, share consumers held records until their locks expired, so those records \
+            may be processed twice",
+        remedy: "lower the consumers' max.poll.records, renew the locks, or raise share.record.lock.duration.ms. If \
+            a consumer hangs, restart it",
         details: "See [slow workers](queues.md#slow-workers).",
     }
     ShareWindowFull = "SHARE_WINDOW_FULL", Notice, Application {
-        meaning: "an ordered share group has share.ordering.window.records unfinished records in a partition, so \
-            no key gets newer ones",
-        remedy: "if the record at that offset is blocked, retry or skip it. Otherwise its key has a backlog, \
+        meaning: "an ordered share group has share.ordering.window.records unfinished records in a partition, so no \
+            later record of that partition is delivered, whatever its key",
+        remedy: "if the record at the reported offset is blocked, retry or skip it. Otherwise its key has a backlog, \
             which is processed one record at a time",
         alert: Some("KuorumShareWindowFull"),
         causes: &[ShareKeysBlocked],
     }
     ShareRecordsExpired = "SHARE_RECORDS_EXPIRED", Notice, Application {
-        meaning: "in the last 24 hours, records were deleted before a share group had finished them. The keys that \
-            they blocked continued without them, and dead letters that could not be written in time have no \
-            key or value",
-        remedy: "`kuorum events --group GROUP` shows when, and how many",
+        meaning: "in the last 24 hours, records were deleted before a share group had finished them. Keys that were \
+            blocked by those records continued without them, and dead letters that could not be written in time have \
+            no key or value",
+        remedy: "`kuorum events --group GROUP` shows when records were deleted, and how many",
         details: "If you need the records, [restore the topic](recovery.md#restoring-a-topic) under another name.",
     }
     ShareRecordsDiscarded = "SHARE_RECORDS_DISCARDED", Notice, Application {
         meaning: "in the last 24 hours, a share group discarded failed records, because it has no dead-letter \
             topic",
-        remedy: "read them from the topic while it has them: the leader's log gives the first offsets. Set the \
-            group's errors.deadletterqueue.topic.name",
+        remedy: "read the records from the topic before retention deletes them: the leader's log gives the first \
+            offsets. Set the group's errors.deadletterqueue.topic.name",
         details: "The note ends early if the partition's leader changes. See [dead \
             letters](queues.md#dead-letters).",
     }
     LoginsRefused = "LOGINS_REFUSED", Notice, Application {
         meaning: "a listener has refused every login since its broker started, and no other broker is known to \
             accept these clients",
-        remedy: "the broker's log gives their addresses and the reason. Correct their logins or, if those are \
-            right, the listener's certificate, trust store or SASL settings",
-        details: "It takes five refusals, the last within five minutes, and ends with the first login. It does \
-            not stop a roll.",
+        remedy: "the broker's log gives the clients' addresses and the reason. Correct the clients' credentials or, \
+            if the credentials are right, the listener's certificate, trust store or SASL settings",
+        details: "The note appears after five refusals, the last within five minutes, and ends with the first \
+            successful login. It does not stop a rolling restart.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing, LoginsFailing],
     }
     TimestampsInWrongUnit = "TIMESTAMPS_IN_WRONG_UNIT", Notice, Application {
         meaning: "producers of these topics send timestamps that are decades off, as if they counted in another \
             unit: retention.ms deletes such records at once, or never",
-        remedy: "have them send milliseconds since 1970 or no timestamp, or set \
+        remedy: "make the producers send milliseconds since 1970 or no timestamp, or set \
             message.timestamp.type=LogAppendTime on the topic",
     }
     CertificatesExpiring = "CERTIFICATES_EXPIRING", Info, Cluster {
         meaning: "new connections fail once a certificate or its issuer has expired",
         remedy: "replace the key store file; it is reloaded without a restart",
-        details: "The note begins 30 days before, and the alert 14. `kuorum security init --nodes NAME --renew` \
-            makes a new certificate.",
+        details: "The note appears 30 days before the expiry, and the alert fires 14 days before it. `kuorum \
+            security init --nodes NAME --renew` makes a new certificate.",
         alert: Some("KuorumCertificateExpiring"),
     }
     UnidentifiedLogs = "UNIDENTIFIED_LOGS", Info, Cluster {
-        meaning: "logs without a topic id were set aside, as a power cut can leave them",
+        meaning: "logs without a topic id were set aside; a power cut can leave such logs",
         remedy: "look at the records with `kuorum dump-log`, then delete the directories or move them out of \
             log.dirs",
         details: "See [stray logs](operations.md#stray-logs).",
     }
     ShareTopicCompacted = "SHARE_TOPIC_COMPACTED", Info, Application {
         meaning: "an ordered share group reads a compacted topic, so it may never get a key's older records",
-        remedy: "if each record counts, set the topic's cleanup.policy=delete",
+        remedy: "if the group needs every record, set the topic's cleanup.policy=delete",
     }
     ShareReadsAborted = "SHARE_READS_ABORTED", Info, Application {
         meaning: "these ordered share groups deliver the records of aborted transactions",
         remedy: "set the group's share.isolation.level=read_committed",
-        details: "It is noted only in a cluster that has used transactions.",
+        details: "The note appears only in a cluster that has used transactions.",
     }
     OpenListeners = "OPEN_LISTENERS", Info, Cluster {
         meaning: "whoever reaches an open listener can use it without authenticating",
         remedy: "docs/security.md shows how to secure a running cluster",
-        details: "A listener with `plaintext.allowed=true` counts as open, and one on loopback does not.",
+        details: "A listener with `plaintext.allowed=true` counts as open, and a listener on loopback does not.",
     }
     AuthorizerInAuditMode = "AUTHORIZER_IN_AUDIT_MODE", Info, Cluster {
         meaning: "requests that the ACLs deny are recorded but allowed",
-        remedy: "set authorizer.mode=enforce when the audit log shows no more of them",
-        details: "Restart the nodes one by one for that.",
+        remedy: "set authorizer.mode=enforce when the audit log shows no more denied requests",
+        details: "To apply the change, restart the nodes one by one.",
     }
     TopicsWeakDurability = "TOPICS_WEAK_DURABILITY", Info, Application {
         meaning: "in these replicated topics, a fault on one node can lose acknowledged records or stop writes",
-        remedy: "they need three replicas, min.insync.replicas=2 and clean elections. `kuorum topics replicate \
-            TOPIC` raises the first two, and `kuorum configs` changes settings",
+        remedy: "give the topics three replicas, min.insync.replicas=2 and unclean.leader.election.enable=false. \
+            `kuorum topics replicate TOPIC` raises the replication factor and min.insync.replicas, and `kuorum \
+            configs` changes settings",
         details: "See [adding replicas](operations.md#adding-replicas).",
     }
     TopicsNotReplicated = "TOPICS_NOT_REPLICATED", Info, Application {
-        meaning: "these topics have one replica, so they are offline while its broker is down, and lost with its \
-            disk",
+        meaning: "these topics have one replica, so they are offline while that replica's broker is down, and lost \
+            if its disk fails",
         remedy: "unless that is intended, add replicas with `kuorum topics replicate`",
         details: "See [adding replicas](operations.md#adding-replicas).",
     }
@@ -780,7 +801,7 @@ codes! {
         details: "See [what an acknowledgement means](operations.md#what-an-acknowledgement-means).",
     }
     ZookeeperIgnored = "ZOOKEEPER_IGNORED", Info, Cluster {
-        meaning: "the node has settings for ZooKeeper, and is a cluster of its own",
+        meaning: "the node has settings for ZooKeeper, which are ignored, so it runs as a cluster of one node",
         remedy: "remove zookeeper.connect. For several brokers, set up a quorum",
         details: "See [ZooKeeper](server.md#zookeeper).",
     }
@@ -791,24 +812,26 @@ codes! {
         details: "See [finishing an upgrade](upgrading.md#raising-the-feature-levels).",
     }
     BalancerOff = "BALANCER_OFF", Info, Cluster {
-        meaning: "the replicas of a broker that is gone for good are not replaced. Upgraded clusters start like \
-            this",
+        meaning: "the replicas of a broker that is gone for good are not replaced. Upgraded clusters start with the \
+            balancer off",
         remedy: "to have them replaced, set balancer.mode=heal",
         details: "See [the balancer](balancer.md).",
     }
     ReplicasCopying = "REPLICAS_COPYING", Info, Cluster {
         meaning: "these brokers are copying records from the leaders",
-        remedy: "wait for them; if one is not gaining, check its disk, its network and the replication throttles",
-        details: "The time assumes the recent speed. Copies \
-            [yield to writes](operations.md#background-work).",
+        remedy: "wait for them; if a broker is not catching up, check its disk, its network and the replication \
+            throttles",
+        details: "The estimate of the remaining time assumes the recent speed. Copying [slows down in favour of \
+            producers' writes](operations.md#background-work).",
     }
     RestoreRefilling = "RESTORE_REFILLING", Info, Cluster {
-        meaning: "the replicas are downloading their older records",
-        remedy: "keep the archive reachable until all have them",
+        meaning: "the replicas of restored partitions are downloading their older records from the archive",
+        remedy: "keep the archive reachable until every replica has those records",
     }
     ArchiveInherited = "ARCHIVE_INHERITED", Info, Cluster {
-        meaning: "this cluster needs the archive of the one that it was restored from",
-        remedy: "keep that until this note ends, which `kuorum archive copy-inherited` brings about",
+        meaning: "this cluster needs the archive of the cluster that it was restored from",
+        remedy: "keep that archive until this note ends. `kuorum archive copy-inherited` copies the objects that are \
+            still needed, and so ends the note",
     }
     ArchiveOtherClusters = "ARCHIVE_OTHER_CLUSTERS", Info, Cluster {
         meaning: "other clusters have objects at this archive.url, each under its own prefix",
@@ -816,10 +839,10 @@ codes! {
     }
     VoterJoining = "VOTER_JOINING", Info, Cluster {
         meaning: "a new controller is catching up",
-        remedy: "wait: it becomes a voter when it has",
+        remedy: "wait: the controller becomes a voter when it has caught up",
     }
     EvenVoters = "EVEN_VOTERS", Info, Cluster {
-        meaning: "an even number of voters survives no more failures than one fewer",
-        remedy: "add one with `kuorum quorum add`",
+        meaning: "an even number of voters survives no more failures than a quorum with one voter fewer",
+        remedy: "add a voter with `kuorum quorum add`",
     }
 }
