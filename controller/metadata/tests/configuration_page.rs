@@ -20,8 +20,8 @@ This page lists every setting. It begins with the twenty that matter most, and e
 except for settings marked \"Kuorum only\".
 
 ## The twenty settings that matter
-Review these before you run payments, or any other workload that must not lose a record, on three or
-more brokers. Producers also need `acks=all` and [idempotence](exactly-once.md).
+Review these settings before you run payments, or any other workload that must not lose a record, on
+three or more brokers. Producers also need `acks=all` and [idempotence](exactly-once.md).
 
 | key | section | default | advice |
 |--|--|--|--|
@@ -51,8 +51,8 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "topic.floor.min.insync.replicas",
-        "Set it to 2, and `topic.floor.replication.factor` to 3. The cluster then [refuses to create a weaker \
-         topic](operations.md#a-floor-for-topics). Kuorum only.",
+        "Set it to 2, and `topic.floor.replication.factor` to 3. The cluster then [refuses to create a topic with \
+         lower values](operations.md#a-floor-for-topics). Kuorum only.",
     ),
     (
         "offsets.topic.replication.factor",
@@ -77,13 +77,13 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "retention.ms",
-        "The default is seven days. Older records are deleted even if no consumer has read them, so cover your \
-         longest outage and replay.",
+        "The default is seven days. Older records are deleted even if no consumer has read them, so choose a time that \
+         covers your longest consumer outage and your longest replay.",
     ),
     (
         "offsets.retention.minutes",
-        "The default is seven days. A group that has no members for longer loses its offsets, and restarts from \
-         `auto.offset.reset`.",
+        "The default is seven days. A group that stays empty for longer than this time loses its offsets, and its \
+         consumers restart according to `auto.offset.reset`.",
     ),
     (
         "transaction.max.timeout.ms",
@@ -91,12 +91,12 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "broker.session.timeout.ms",
-        "How long the partitions of a frozen or disconnected broker wait for new leaders. If unset, 2 s with the \
-         default heartbeat interval.",
+        "How long the partitions of a frozen or disconnected broker wait for new leaders. If unset, the timeout is 2 s \
+         with the default heartbeat interval.",
     ),
     (
         "replica.lag.time.max.ms",
-        "How long a slow follower can delay writes with `acks=all` before it is removed from the ISR.",
+        "How long a slow follower can delay writes with `acks=all` before the follower is removed from the ISR.",
     ),
     (
         "log.dirs",
@@ -109,7 +109,7 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "advertised.listeners",
-        "Must be addresses that clients and the other nodes can reach.",
+        "List addresses that clients and the other nodes can reach.",
     ),
     (
         "listener.security.protocol.map",
@@ -118,15 +118,15 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "authorizer.class.name",
-        "Set it, together with `super.users`, on every node. Without it there are no ACLs, and any client can \
-         read, write and delete any topic.",
+        "Set it, together with `super.users`, on every node. Without an authorizer there are no ACLs, and any client \
+         can read, write and delete any topic.",
     ),
 ];
 
 const RULES: &str = "
 ## How settings are read
-Brokers and controllers ignore each other's settings. Both reject an unknown setting, and suggest a
-similar name. [deploy/config](../deploy/config) has a commented file for each role.
+Brokers and controllers ignore each other's settings. Both reject a setting that Kuorum does not know,
+and suggest a similar name. [deploy/config](../deploy/config) has a commented file for each role.
 
 A topic uses the first of these values that exists:
 
@@ -140,25 +140,25 @@ TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and
 settings can also be set for one mechanism, as `listener.name.<name>.<mechanism>.<key>`.
 
 To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of another properties
-file, `${directory:PATH:FILE}` for a whole file, or `${env:NAME}`. Values of type password are never
-logged, and DescribeConfigs does not return them.
+file, `${directory:PATH:FILE}` for a whole file, or `${env:NAME}` for an environment variable. Values of
+type password are never logged, and DescribeConfigs does not return them.
 
 Two kinds of value are refused at runtime: a value of more than 32,767 bytes, which Kafka's protocol
 cannot carry, and [topic patterns](operations.md#a-floor-for-topics) that are too slow to match. In a
-node's file, such a value only causes a warning when the node starts. DescribeConfigs shows a value
+node's file, either kind only causes a warning when the node starts. DescribeConfigs shows a value
 that is too long as null.
 
 Special values, such as -1 and 0, mean what they do in Kafka, with
 [these exceptions](protocol.md#special-values).
 
-Ranges are written [minimum, maximum]. `–` means unset.
+In the tables, ranges are written [minimum, maximum], and `–` means unset.
 `kuorum-server` has [defaults](server.md#defaults) for the required listeners and directories.
 ";
 
 const WITHOUT_EFFECT: &str = "
 ## Settings without effect
 Kuorum accepts these settings of Kafka so that existing files, tools and scripts work, but does not
-use their values. The linked section says where each one can be set.
+use their values. The section that each row links to says where that setting can be set.
 
 | key | section | type | default | why it has no effect |
 |--|--|--|--|--|
@@ -174,8 +174,8 @@ const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::Group,
         "Groups",
-        "Set [per group](consumer-groups.md#settings-of-one-group) at runtime. The broker setting of the same name \
-         with the prefix `group.`, if there is one, supplies the default.",
+        "Set [per group](consumer-groups.md#settings-of-one-group) at runtime. If a broker setting has the same name \
+         with the prefix `group.`, that setting supplies the default.",
     ),
     (
         Scope::Cluster,
@@ -281,7 +281,8 @@ fn page() -> String {
     page + WITHOUT_EFFECT + &rows_without_effect()
 }
 
-/// A cluster key refers to its topic key instead of repeating that key's description.
+/// Returns the description of `key`. For a cluster key with the same description as a topic key,
+/// returns a link to the topic key instead.
 fn description(key: &ConfigKey) -> String {
     let may_refer = key.scope == Scope::Cluster;
     match topic_keys().find(|topic_key| may_refer && topic_key.doc == key.doc) {

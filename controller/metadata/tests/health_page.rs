@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::fs;
 
-use kuorum_metadata::health::{Definition, HealthCode, Severity, capitalized};
+use kuorum_metadata::health::{Definition, HealthCode, Severity};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/health.md");
 const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
@@ -13,24 +13,33 @@ const HEAD: &str = "# Health codes
 
 <!-- Generated from controller/metadata/src/health/table.rs. -->
 
-`kuorum status` and the web page report these findings. A finding that another one has caused is
-listed beneath that cause, so fix the cause first. [The runbook](operations.md) has the longer
-procedures, and [monitoring](monitoring.md#what-to-alert-on) sets up the alerts.
+`kuorum status` and the web page report *findings*, each with one of the codes on this page. If one
+finding has caused another, the report lists the effect beneath its cause, so fix the cause first.
+[The runbook](operations.md) has the longer procedures, and
+[monitoring](monitoring.md#what-to-alert-on) explains how to set up the alerts.
 
-| Severity | The cluster is | Alert |
+The first line under each code gives its severity, who is at fault, and the alert that fires. A
+critical or warning finding is called a *problem*, and any other finding is called a *note*.
+
+| Severity | The cluster is | Severity of the alert |
 |---|---|---|
 | critical | not healthy | critical |
 | warning | not healthy | warning |
 | notice | healthy, with a note | warning |
 | info | healthy, with a note | none, unless the code names an alert |
 
-Each code also says whether the cluster or an application is at fault. An application's problem
+Either the cluster or an application is at fault. A problem for which an application is at fault
 does not stop a [rolling restart](operations.md#restarting-a-broker).
 
-Some codes use terms that Kafka does not have. *Salvage* is the copy that a replica
-[saves of records before it truncates them](how-to-a-power-cut.md). The [*archive*](archive.md) is
-the object store that holds old records and backups, and a *restore point* is one such backup. A
-[*mirror*](mirrors.md) copies topics from another cluster, its *source*.
+Some codes use terms that Kafka does not have:
+
+- Before a replica truncates acknowledged records, it [*salvages*](how-to-a-power-cut.md) them: it
+  saves a copy, called a *salvage item*.
+- The [*archive*](archive.md) is the object store that holds old records and backups. Each backup is
+  a *restore point*.
+- A [*mirror*](mirrors.md) copies topics from another cluster, its *source*.
+- An [*ordered share group*](queues.md) delivers the records of each key one at a time.
+- To [*drain*](operations.md#draining-a-broker) a broker is to move its leaderships to other brokers.
 ";
 
 /// The sections of the page, each with the names of its codes.
@@ -218,7 +227,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
     HealthCode::ALL.iter().map(|code| code.definition())
 }
 
-/// Returns the alert for the codes of this severity that have no alert of their own.
+/// Returns the alert that fires for a code of this severity if the code has no alert of its own.
 fn general_alert(severity: Severity) -> Option<&'static str> {
     match severity {
         Severity::Critical | Severity::Warning => Some("KuorumHealthProblem"),
@@ -256,15 +265,13 @@ fn paragraph(text: &str) -> String {
 
 fn section(code: &Definition) -> String {
     let alert = code.alert.or(general_alert(code.severity));
-    let alert = alert.map_or_else(String::new, |name| format!(", `{name}`"));
+    let alert = alert.map_or_else(|| "none".to_owned(), |name| format!("`{name}`"));
     let (severity, fault) = (code.severity.name(), code.fault.name());
-    let meaning = format!(
-        "*{severity}, {fault}{alert}.* {}.",
-        capitalized(code.meaning)
-    );
+    let labels = format!("Severity: {severity}. At fault: {fault}. Alert: {alert}.");
+    let meaning = format!("**Meaning:** {}.", code.meaning);
     let remedy = format!("**Remedy:** {}. {}", code.remedy, code.details);
     let (meaning, remedy) = (paragraph(&meaning), paragraph(remedy.trim_end()));
-    format!("\n### {}\n{meaning}\n\n{remedy}\n", code.name)
+    format!("\n### {}\n{labels}\n\n{meaning}\n\n{remedy}\n", code.name)
 }
 
 fn page() -> String {

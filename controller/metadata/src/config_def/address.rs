@@ -55,8 +55,8 @@ impl std::fmt::Display for ListenAddress {
     }
 }
 
-/// The `host:port` at which a process that is the whole cluster reaches each of its own listeners.
-/// It accepts no other process as a node.
+/// The addresses at which a single-process cluster reaches its own listeners. Such a cluster
+/// accepts no other process as a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SingleNode {
     pub controller: String,
@@ -65,7 +65,7 @@ pub struct SingleNode {
 }
 
 impl SingleNode {
-    /// Why another node is refused.
+    /// The reason that a single-process cluster gives when it refuses another node.
     pub const NO_OTHERS: &'static str = "this is a single node, which no other node can join; \
         docs/server.md gives the settings for a node that others can join";
 }

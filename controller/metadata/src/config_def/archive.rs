@@ -18,7 +18,7 @@ const CREDENTIALS: &str = "archive.credentials";
 const KEY_ID: &str = "archive.access.key.id";
 const SECRET_KEY: &str = "archive.secret.access.key";
 
-/// The names of the settings that lead to one store.
+/// The names of the settings for connecting to one object store.
 struct StoreKeys {
     url: &'static str,
     endpoint: &'static str,
@@ -49,7 +49,7 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     URL, Text, Null,
         "Where old records and restore points are stored: `s3://BUCKET/PATH`, or `file:///PATH` \
          for a directory that all nodes share. It must be the same on every node. Kuorum only.";
-    ENDPOINT, Text, Null, "The URL of an S3-compatible server, if not Amazon's. Kuorum only.";
+    ENDPOINT, Text, Null, "The URL of an S3-compatible server. Leave it unset for Amazon S3. Kuorum only.";
     REGION, Text, Null, "The bucket's region. Kuorum only.";
     KMS_KEY, Text, Null, "The KMS key with which S3 encrypts objects. Kuorum only.";
     CREDENTIALS, Choice(&["static", "web.identity", "instance"]), Null,
@@ -61,9 +61,11 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
         "The current URL of the source archive, if it has moved. The source archive is the one that this cluster was \
          restored from. Kuorum only.";
     SOURCE.endpoint, Text, Null,
-        "The S3 server of the source archive (see `archive.source.url`), if it is not `archive.endpoint`. Kuorum only.";
+        "The S3 server of the source archive (see `archive.source.url`), if it differs from `archive.endpoint`. Kuorum \
+         only.";
     SOURCE.region, Text, Null,
-        "The region of the source archive (see `archive.source.url`), if it is not `archive.region`. Kuorum only.";
+        "The region of the source archive (see `archive.source.url`), if it differs from `archive.region`. Kuorum \
+         only.";
     SOURCE.credentials, Choice(&["static", "web.identity", "instance"]), Null,
         "How a node logs in to the source archive (see `archive.source.url`). Defaults to `archive.credentials`. \
          Kuorum only.";
@@ -72,16 +74,18 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     SOURCE.secret_key, Password, Null, "The secret of the access key `archive.source.access.key.id`. Kuorum only.";
 };
 
-/// A node's archive settings. Without a URL, the others still apply to inherited objects.
+/// A node's archive settings. Without `archive.url`, the other settings still apply to the source
+/// archive, which this cluster was restored from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveConfig {
-    /// It has no trailing slash.
+    /// The archive's URL, without a trailing slash.
     pub url: Option<String>,
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub kms_key_id: Option<String>,
     pub credentials: Option<ArchiveCredentials>,
-    /// The settings for inherited objects, if any of `archive.source.*` is set.
+    /// The settings for the archive that this cluster was restored from, if any of
+    /// `archive.source.*` is set.
     pub source: Option<Box<Self>>,
 }
 

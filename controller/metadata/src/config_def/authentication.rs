@@ -12,9 +12,10 @@ use super::key::Kind::{Boolean, Double, List, Password, Short, Text};
 use super::key::{ConfigKey, int, long};
 use super::table::keys;
 
-const JAVA_ONLY: &str = "No effect: it configures Java's TLS library.";
+const JAVA_ONLY: &str =
+    "No effect: the setting configures Java's TLS library, which Kuorum does not use.";
 const BUILT_IN_CLASS: &str =
-    "Only Kafka's own classes are accepted, and their behaviour is built in.";
+    "Must name one of Kafka's own classes, whose behaviour is built into Kuorum.";
 const FILES_RELOAD: &str = "No effect: a key store is reloaded whenever its file changes.";
 const NO_LOGIN: &str = "No effect: nodes authenticate to each other with certificates, not SASL.";
 const JWKS_RETRY: &str = "No effect: a failed download of the key set is retried automatically.";
@@ -69,14 +70,15 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.server.callback.handler.class", Text, Null, BUILT_IN_CLASS;
     "sasl.oauthbearer.jwt.validator.class", Text, Null, BUILT_IN_CLASS;
     MAX_REAUTH.name, long(i64::MIN), (MAX_REAUTH.default),
-        "How often a SASL client must re-authenticate; 0 or less for never. A token's expiry always applies.";
+        "How often a SASL client must re-authenticate; 0 or less for never. An OAuth token's expiry limits the session \
+         in any case.";
     "sasl.oauthbearer.jwks.endpoint.url", Text, Null,
         "The token issuer's public keys: an `https:` or `file:` URL, or `http:` on loopback. Required for OAUTHBEARER.";
     JWKS_REFRESH.name, long(1), (JWKS_REFRESH.default),
         "How often the issuer's keys are reloaded.";
     "sasl.oauthbearer.expected.issuer", Text, Null, "The `iss` claim that tokens must have. Required for OAUTHBEARER.";
     "sasl.oauthbearer.expected.audience", List, Null,
-        "A token's `aud` claim must contain one of these. Required for OAUTHBEARER.";
+        "A token's `aud` claim must contain one of these audiences. Required for OAUTHBEARER.";
     ANY_AUDIENCE.name, Boolean, (ANY_AUDIENCE.default),
         "Lets `sasl.oauthbearer.expected.audience` be unset. Tokens meant for other services then log in too.";
     ANY_ISSUER.name, Boolean, (ANY_ISSUER.default),
@@ -90,8 +92,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", long(0), "10000", JWKS_RETRY;
 
     "sasl.mechanism.inter.broker.protocol", Text, Null,
-        "Rejected if the inter-broker listener uses SASL, except on a single node, because nodes authenticate to \
-         each other with certificates.";
+        "Nodes authenticate to each other with certificates, so this setting is rejected if the inter-broker listener \
+         uses SASL. A cluster of one node is exempt.";
     "sasl.mechanism.controller.protocol", Text, Null, NO_LOGIN;
     "sasl.kerberos.service.name", Text, Null, "No effect: Kerberos is not supported.";
     "sasl.oauthbearer.token.endpoint.url", Text, Null, NO_LOGIN;

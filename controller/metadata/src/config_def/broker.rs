@@ -71,8 +71,8 @@ settings! {
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
         /// The number of fetchers that replicate from each leader. Each fetcher can use one core.
         /// Up to the same number of additional fetchers start on demand for large transfers, so
-        /// that these do not delay small writes. At most 64 fetchers run per leader, half of each
-        /// kind.
+        /// that large transfers do not delay small writes. At most 32 regular and 32 additional
+        /// fetchers run per leader.
         num_replica_fetchers: usize = "num.replica.fetchers", int(1), "1", dynamic();
         /// The minimum number of bytes that a follower's fetch waits for.
         replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";
@@ -106,9 +106,9 @@ settings! {
         /// The maximum rate at which compaction reads; 0 for no limit.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
-        /// The free space at which a log directory stops taking records, so that offset commits,
-        /// deletion and a controller on the same disk keep working. -1 means a tenth of the disk,
-        /// and at most 512 MiB. Kuorum only.
+        /// The free space at which a log directory stops taking records. This reserve keeps offset
+        /// commits, deletion and any controller on the same disk working. The value -1 means a
+        /// tenth of the disk, and at most 512 MiB. Kuorum only.
         log_dir_reserve_bytes: i64 = "log.dir.reserve.bytes", long(-1), "-1";
         /// The pause between two passes of the scrub, a background task that checks all logs for
         /// damage. Kuorum only.
@@ -118,7 +118,7 @@ settings! {
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
         /// The size of each log directory's journal, which lets small flushed writes to many
         /// partitions share one sync. After a crash, the broker reads the journal into memory when
-        /// it starts. With 0, each partition syncs its own file. Kuorum only.
+        /// it starts. With a size of 0, each partition syncs its own file. Kuorum only.
         log_journal_bytes: u64 = "log.journal.bytes", int(0), "67108864";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
         /// acknowledged records that a replica truncated. Above the limit, records that were only
@@ -170,7 +170,7 @@ settings! {
         offsets_retention_check_interval: Duration = "offsets.retention.check.interval.ms", long(1), "600000";
 
         /// How long an idempotent producer's state is kept after its last batch. The state never
-        /// expires during a transaction.
+        /// expires while the producer has an open transaction.
         producer_id_expiration: Duration = "producer.id.expiration.ms", int(1), "86400000", dynamic();
         /// The maximum transaction timeout that a producer may request.
         transaction_max_timeout: Duration = "transaction.max.timeout.ms", int(1), "900000";
@@ -193,7 +193,7 @@ settings! {
         /// How long ListOffsets waits for the archive, unless the request has a timeout.
         remote_list_offsets_request_timeout_ms: u64 = "remote.list.offsets.request.timeout.ms",
             long(1), "30000", dynamic();
-        /// The bytes per second at which a broker uploads chunks to the archive.
+        /// The bytes per second at which a broker uploads records to the archive.
         remote_log_manager_copy_max_bytes_per_second: u64 =
             "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, dynamic();
         /// The bytes per second at which a broker reads from the archive for consumers, and at

@@ -11,12 +11,13 @@ use super::table::keys;
 pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "log.flush.interval.ms", long(0), Null, "The default of the topic setting `flush.ms`.";
     "log.retention.ms", long(i64::MIN), Null, "The default of the topic setting `retention.ms`.";
-    "log.retention.minutes", ANY_INT, Null, "Used if `log.retention.ms` is unset.";
-    "log.retention.hours", ANY_INT, "168", "Used if `log.retention.ms` and `log.retention.minutes` are unset.";
+    "log.retention.minutes", ANY_INT, Null, "The default retention in minutes, if `log.retention.ms` is unset.";
+    "log.retention.hours", ANY_INT, "168",
+        "The default retention in hours, if `log.retention.ms` and `log.retention.minutes` are unset.";
     "log.roll.jitter.ms", long(0), Null, "The default of the topic setting `segment.jitter.ms`.";
     "log.roll.jitter.hours", int(0), "0", "Used if `log.roll.jitter.ms` is unset.";
     "log.roll.ms", long(1), Null, "The default of the topic setting `segment.ms`.";
-    "log.roll.hours", int(1), "168", "Used if `log.roll.ms` is unset.";
+    "log.roll.hours", int(1), "168", "The default segment age in hours, if `log.roll.ms` is unset.";
 
     "num.partitions", int(1), "1", "The default number of partitions of a new topic.";
     "default.replication.factor", int(1), "1", "The default replication factor of a new topic.";
@@ -52,11 +53,12 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The segment size of `__share_group_state`, at least 8 MiB. The default is smaller than Kafka's, because a \
          new coordinator reads the whole active segment.";
 
-    "archive.interval.ms", int(100), "60000", "The time between restore points. Kuorum only.";
+    "archive.interval.ms", int(100), "60000",
+        "The time between restore points, which are the cluster's backups in the archive. Kuorum only.";
     "archive.retention.ms", long(1), "604800000",
         "How long restore points are kept. The newest restore point is always kept. Kuorum only.";
     "archive.chunk.bytes", int(1), "134217728",
-        "The size at which a partition's new records are archived as a chunk. Kuorum only.";
+        "The size at which a partition's new records are uploaded to the archive together, as one chunk. Kuorum only.";
     "archive.chunk.ms", long(1), "3600000",
         "The time after which a partition's new records are archived even if they are smaller than \
          `archive.chunk.bytes`. Kuorum only.";
@@ -67,8 +69,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "balancer.replace.after.ms", long(1), "900000",
         "How long a broker or log directory must be unavailable before its replicas are replaced. Kuorum only.";
     "balancer.throttled.rate", long(1), "52428800",
-        "The bytes per second that a broker sends, and that it fetches, for the balancer's moves, unless the \
-         `replication.throttled.rate` settings are set. Kuorum only.";
+        "The bytes per second that a broker may send, and may fetch, for replicas that the balancer moves. The \
+         `replication.throttled.rate` settings take precedence if they are set. Kuorum only.";
 
     "leader.replication.throttled.rate", long(0), LONG_MAX,
         "The bytes per second that a broker sends to out-of-sync replicas listed in \

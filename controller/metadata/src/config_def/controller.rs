@@ -55,10 +55,10 @@ settings! {
         quorum_heartbeat_interval: Duration = "quorum.heartbeat.interval.ms", int(1), "100";
         /// The lower bound of the randomized election timeout. Kuorum only.
         quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
-        /// The upper bound of the randomized election timeout. It is also the leader's lease: after
-        /// hearing from the leader, a controller votes for no other candidate for this long.
-        /// Requests between controllers time out after four times this value. For slow disks, set
-        /// this value to four times the duration of a sync. Kuorum only.
+        /// The upper bound of the randomized election timeout. This value is also the lease of the
+        /// quorum's leader: after hearing from the leader, a controller votes for no other
+        /// candidate for this long. Requests between controllers time out after four times this
+        /// value. For slow disks, set this value to four times the duration of a sync. Kuorum only.
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
@@ -99,7 +99,7 @@ settings! {
             let own_listener = listeners::controller_name(values);
             SecurityConfig::read(values, &metadata_log_dir, &own_listener)
         };
-        /// Added by `kuorum-server`.
+        /// The health notes that `kuorum-server` adds about how the process was set up.
         startup_notes: Vec<StartupNote> = Vec::new();
         /// The values set explicitly in the config file, used to describe configs. Secrets are blank.
         given: BTreeMap<String, String> = values.given.clone();

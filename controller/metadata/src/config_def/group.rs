@@ -56,11 +56,11 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
          `group.consumer.min.heartbeat.interval.ms` and `group.consumer.max.heartbeat.interval.ms`."),
     inherited!("consumer.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(DEAD_LETTER_COPY, Kind::Boolean, "false",
-        "Whether a dead letter has the key and value of its record, and not only headers that point to it. Turning \
-         this on needs the Read permission on the group and on the group's topics."),
+        "Whether a dead letter has the key and value of its record, and not only headers that point to it. To turn \
+         copying on, you need the Read permission on the group and on the group's topics."),
     key(DEAD_LETTER_TOPIC, Kind::Text, "",
         "The topic that gets a dead letter for each failed record that a share group will not deliver again. \
-         Setting this needs the Write permission on that topic."),
+         To set the name, you need the Write permission on that topic."),
     inherited!("share.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(OFFSET_RESET, Kind::Text, "latest",
         "Where a share group starts in a topic that it has not read: `earliest`, `latest`, or an age such as \
@@ -76,8 +76,8 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     key("share.ordering.on.failure", Kind::Choice(&["block", "skip"]), "block",
         "Whether a record that is rejected or reaches the delivery limit blocks its key, or is skipped. Kuorum only."),
     key("share.ordering.window.records", range(1, 20_000), "20000",
-        "How many unfinished records of a partition a group with `share.ordering=key` considers when it chooses the \
-         next records to deliver. Kuorum only."),
+        "With `share.ordering=key`, how many unfinished records per partition are considered for the next delivery. \
+         Kuorum only."),
     inherited!("share.partition.max.record.locks", int(100), "How many records of a partition may be in flight."),
     inherited!("share.record.lock.duration.ms", int(1000),
         "How long a member may hold a record before the record is delivered again."),
@@ -85,8 +85,8 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     key("share.retry.backoff.max.ms", int(0), "60000",
         "The longest delay before a released record is delivered again. Kuorum only."),
     key("share.retry.backoff.ms", int(-1), "-1",
-        "The delay before a released record is delivered again. The delay doubles with each delivery. -1 means no \
-         delay, or 1000 with `share.ordering=key`. Kuorum only."),
+        "The delay before a released record is delivered again. The delay doubles with each delivery. The value -1 \
+         means no delay, or 1000 ms with `share.ordering=key`. Kuorum only."),
     inherited!("share.session.timeout.ms", int(1),
         "How long a member of a share group may send no heartbeat before it is removed."),
     inherited!("streams.assignment.interval.ms", range(0, 15_000), STREAMS_GROUPS),
@@ -105,9 +105,9 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     key(DEAD_LETTER_OWNER, Kind::Text, "",
-        "The principal and address that last set the group's dead-letter settings. Only records that this principal \
-         may read are copied into dead letters. Brokers set this value themselves, and replace any value in a \
-         request. Kuorum only."),
+        "The principal, with its client address, that last set the group's dead-letter settings. Only records that \
+         this principal may read are copied into dead letters. Brokers set this value themselves, and replace any \
+         value in a request. Kuorum only."),
     inherited!("share.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     inherited!("streams.acceptable.recovery.lag", Kind::Long { min: 0 }, "10000", STREAMS_GROUPS),
     inherited!("streams.assignor.offload.enable", Kind::Boolean, STREAMS_GROUPS),

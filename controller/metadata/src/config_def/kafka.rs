@@ -1,5 +1,6 @@
 //! Which broker settings Apache Kafka 4.4 can change at runtime. Tools that were written for Kafka
-//! expect a change of any other to be refused, and never list one among the values to keep.
+//! expect a change of any other setting to be refused, and omit the other settings when they list
+//! the values to keep.
 
 use super::unused;
 

@@ -81,7 +81,8 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// Returns a setting's value as a log may show it. The value of an unknown key is hidden, because
-/// the key may be a secret's, misspelled. Loggers have no keys, so their levels are always shown.
+/// the key may be the misspelled name of a secret. Loggers have no keys, so their levels are always
+/// shown.
 pub fn loggable_value<'a>(name: &str, value: &'a str) -> &'a str {
     let key = topic_key(name)
         .or_else(|| cluster_key(name))

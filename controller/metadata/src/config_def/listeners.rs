@@ -46,17 +46,18 @@ pub(super) const BROKER_KEYS: &[ConfigKey] = keys! { Broker;
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "listener.security.protocol.map", List, Null,
-        "The protocol of each listener, as `NAME:PROTOCOL` with `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`. \
-         `CONTROLLER`, `ADMIN` and `HTTP` stand for `controller.listener`, `admin.listener` and `http.listener`. \
-         These three names, `CLIENT` and `INTERNAL` default to `PLAINTEXT`. Use the same map on brokers and \
-         controllers.";
+        "The protocol of each listener, as `NAME:PROTOCOL`, where the protocol is `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` \
+         or `SASL_SSL`. `CONTROLLER`, `ADMIN` and `HTTP` stand for `controller.listener`, `admin.listener` and \
+         `http.listener`. The protocol defaults to `PLAINTEXT` for `CONTROLLER`, `ADMIN`, `HTTP`, `CLIENT` and \
+         `INTERNAL`. Use the same map on brokers and controllers.";
     "inter.broker.listener.name", Text, Null,
-        "The listener that other nodes connect to. It may also serve clients. Defaults to `INTERNAL`, or else \
-         `PLAINTEXT`.";
+        "The listener that other nodes connect to. It may also serve clients. Defaults to `INTERNAL` if that listener \
+         exists, and otherwise to `PLAINTEXT`.";
     "security.inter.broker.protocol", Text, Null,
-        "Selects the listener named after this protocol, instead of `inter.broker.listener.name`.";
+        "Makes the listener that is named after this protocol the inter-broker listener. An alternative to \
+         `inter.broker.listener.name`.";
     "controller.listener.names", List, "CONTROLLER",
-        "The names of the controllers' listeners. The first name stands for `controller.listener` in \
+        "The names of the controllers' listeners. Use the first name to configure `controller.listener`, both in \
          `listener.security.protocol.map` and in `listener.name.<name>.` prefixes. Brokers ignore the entries of \
          `listeners` that have these names.";
 };
@@ -182,7 +183,7 @@ impl<'a> Prefixed<'a> {
     }
 
     /// Returns the listener's `ssl.principal.mapping.rules`, or the default if they are invalid.
-    /// The node that binds the listener reports that.
+    /// The node that binds the listener reports invalid rules.
     pub fn mapping_rules(&self) -> MappingRules {
         let text = self
             .values

@@ -31,8 +31,8 @@ const BROKER: &[Scope] = &[
 ];
 const CONTROLLER: &[Scope] = &[Scope::Cluster, Scope::Process, Scope::Controller];
 
-/// The broker settings that expire replicated state. Any broker may come to lead that state, so the
-/// brokers' files must agree on them.
+/// The broker settings that expire replicated state. Any broker may become the leader for that
+/// state, so the brokers' files must agree on these settings.
 pub const BROKER_RETENTION_KEYS: [&str; 3] = [
     "offsets.retention.minutes",
     "producer.id.expiration.ms",

@@ -25,8 +25,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
         "The `host:port` of some controllers' `controller.listener`, from which a node learns the current voters.";
     "broker.session.timeout.ms", int(1), Null,
         "How long a broker may send no heartbeat before it is fenced. The active controller's value applies. If \
-         unset, the timeout is three of the broker's heartbeat intervals and at least 2000, or 9000 right after a \
-         controller failover.";
+         unset, the timeout is three of the broker's heartbeat intervals and at least 2000 ms. The timeout is 9000 ms \
+         until the broker has reported its interval to the active controller.";
     "broker.heartbeat.interval.ms", int(1), "500", "How often a broker sends a heartbeat to the active controller.";
     "log.format", LogFormat::KIND, "text", "The format of the process's log output. Kuorum only.";
 };

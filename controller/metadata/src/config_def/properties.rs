@@ -42,7 +42,8 @@ pub struct RawConfig {
     /// The line on which each key was last set.
     lines: BTreeMap<String, usize>,
     malformed: Vec<ConfigError>,
-    /// No key sets this, because only a program that runs both roles can provide it.
+    /// No config key sets this field, because only a program that runs both controller and broker
+    /// can provide it.
     pub single_node: Option<SingleNode>,
 }
 

@@ -21,11 +21,11 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     USER_INFO, Password, Null, "The login at the registry, as `USER:PASSWORD`. Kuorum only.";
     TOKEN, Password, Null, "A bearer token for the registry. Kuorum only.";
     "schema.registry.basic.auth.credentials.source", Choice(&["USER_INFO"]), Null,
-        "Selects basic authentication at the registry. Optional, because `schema.registry.basic.auth.user.info` \
-         implies it. Kuorum only.";
+        "Selects basic authentication at the schema registry. Optional, because setting \
+         `schema.registry.basic.auth.user.info` does the same. Kuorum only.";
     "schema.registry.bearer.auth.credentials.source", Choice(&["STATIC_TOKEN"]), Null,
-        "Selects bearer authentication at the registry. Optional, because `schema.registry.bearer.auth.token` \
-         implies it. Kuorum only.";
+        "Selects bearer authentication at the schema registry. Optional, because setting \
+         `schema.registry.bearer.auth.token` does the same. Kuorum only.";
     "schema.registry.ssl.truststore.location", Text, Null,
         "The file with the certificate authorities that sign the registry's certificate. Defaults to the system's \
          authorities. Kuorum only.";
@@ -34,7 +34,7 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "schema.registry.ssl.truststore.certificates", Password, Null,
         "The trusted certificate authorities as PEM text, instead of a file. Kuorum only.";
     "schema.registry.ssl.truststore.type", Text, Null,
-        "The format of the store. Optional, because PEM, PKCS12 and JKS are detected from the file's content. Kuorum \
+        "The format of the store's file. Optional, because PEM, PKCS12 and JKS are detected from the content. Kuorum \
          only.";
     "schema.registry.ssl.keystore.location", Text, Null,
         "The client certificate for the registry, with its key. Kuorum only.";
@@ -45,7 +45,7 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "schema.registry.ssl.keystore.key", Password, Null,
         "The client certificate's key as PEM text. Kuorum only.";
     "schema.registry.ssl.keystore.type", Text, Null,
-        "The format of the store. Optional, because PEM, PKCS12 and JKS are detected from the file's content. Kuorum \
+        "The format of the store's file. Optional, because PEM, PKCS12 and JKS are detected from the content. Kuorum \
          only.";
     "schema.registry.ssl.key.password", Password, Null,
         "The password of the client certificate's private key. Defaults to the key store's password. Kuorum only.";

@@ -74,7 +74,7 @@ settings! {
     computed(values: &mut Values, data_dir: &Path, own_listener: &str) {
         /// `None` if ACLs are off.
         authorizer: Option<AuthorizerMode> = authorizer_class.as_ref().map(|_| authorizer_mode);
-        /// Set if this process is the whole cluster.
+        /// Set if this process is the only controller and the only broker of its cluster.
         single_node: Option<SingleNode> = values.single_node.clone();
         /// The certificate principals that are accepted as brokers or controllers of this cluster.
         node_principals: BTreeSet<Principal> = listed_node_principals.as_ref().unwrap_or(&super_users).clone();
@@ -175,13 +175,15 @@ impl NodeTls {
 
 impl SecurityConfig {
     /// Returns the options for both ends of a connection between nodes to an `http.listener` that
-    /// has no TLS of its own. Kafka has no such listener, so settings copied from it omit it.
+    /// has no TLS of its own. Kafka has no such listener, so settings copied from Kafka do not
+    /// configure it.
     pub fn implied_http_tls(&self) -> Option<TlsOptions> {
         let tls = &self.node_tls;
         if tls.broker_http.is_some() || self.node_principals.is_empty() {
             return None;
         }
-        // The stores for the controllers come first, because every kind of node relies on them.
+        // Prefer the key store and trust store for connecting to controllers, because every kind of
+        // node relies on them.
         let mut candidates = tls.controllers.iter().chain(&tls.brokers);
         Some(TlsOptions {
             client_auth: ClientAuth::Requested,

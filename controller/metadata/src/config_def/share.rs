@@ -9,8 +9,8 @@ use super::key::{ConfigKey, int, long, range};
 use super::table::{keys, settings};
 use super::values::Values;
 
-/// Each of these is a group setting after `share.`, its default after `group.share.`, and its
-/// limits after `group.share.min.` and `group.share.max.`.
+/// Suffixes of setting names. The prefix `share.` gives a group setting, `group.share.` gives its
+/// default, and `group.share.min.` and `group.share.max.` give its limits.
 const BOUNDED: [&str; 5] = [
     "heartbeat.interval.ms",
     "session.timeout.ms",
@@ -54,8 +54,8 @@ settings! {
         max_sessions: usize = "group.share.max.share.sessions", int(1), "2000";
         /// How long a write to `__share_group_state` may take.
         write_timeout: Duration = "share.coordinator.write.timeout.ms", int(1), "5000";
-        /// How many updates of a group's state in a partition are stored between two snapshots of
-        /// that state.
+        /// How many updates are stored between two snapshots of a share group's state for a
+        /// partition.
         updates_per_snapshot: u32 = "share.coordinator.snapshot.update.records.per.snapshot", range(0, 500), "500";
         /// The memory for decompressed batches that ordered share groups are reading. Kuorum only.
         ordering_cache_bytes: usize = "share.ordering.cache.bytes", long(0), "67108864";
@@ -91,8 +91,8 @@ impl Bounds {
         Self { default, limits }
     }
 
-    /// Returns the value in force for a group. Its `own` value is clamped, because the limits may
-    /// have changed since it was set.
+    /// Returns the value in force for a group. The group's `own` value is clamped, because the
+    /// limits may have changed since that value was set.
     pub fn apply(&self, own: Option<u32>) -> u32 {
         let value = own.unwrap_or(self.default);
         value.max(*self.limits.start()).min(*self.limits.end())

@@ -147,8 +147,8 @@ settings! {
             is("log.retention.ms"), times("log.retention.minutes", MINUTE), times("log.retention.hours", HOUR),
         ]);
         /// Whether a replica saves a copy of the records that it truncates, so that they can be
-        /// inspected and replayed. This applies after an unclean election, and to records that the
-        /// replica had acknowledged with `acks=1`. Kuorum only.
+        /// inspected and replayed. The replica saves records that an unclean election removes, and
+        /// records that it had acknowledged with `acks=1`. Kuorum only.
         salvage_enable: bool = "salvage.enable", Boolean, "true", synonyms(&[is("salvage.enable")]);
         /// The maximum size of salvaged data (see `salvage.enable`) that a broker keeps for each
         /// partition; -1 for no limit. The oldest data is deleted first. Kuorum only.
@@ -182,8 +182,8 @@ const COPY_LAG: &str =
 /// The topic keys that have no field in [`TopicConfig`].
 pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
     "archive.enable", Boolean, "true",
-        "Whether records are copied to the archive, if `archive.url` is set. A topic that is not archived is empty \
-         after a restore. Kuorum only.",
+        "Whether records are copied to the archive (the object store for backups and old records), if `archive.url` is \
+         set. A topic that is not archived is empty after a restore. Kuorum only.",
         synonyms(&[is("log.archive.enable")]);
     "errors.deadletterqueue.group.enable", Boolean, "false",
         "Whether share groups may write their dead letters to this topic.";
@@ -206,7 +206,8 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
     "remote.copy.lag.bytes", long(-1), "-1", COPY_LAG, synonyms(&[is("log.remote.copy.lag.bytes")]);
     "remote.copy.lag.ms", long(-1), "0", COPY_LAG, synonyms(&[is("log.remote.copy.lag.ms")]);
     "remote.log.copy.disable", Boolean, "false",
-        "Keeps all further records on the brokers' disks. Archived records stay readable.";
+        "Stops local retention from deleting segments, so that new records stay on the brokers' disks. Uploads \
+         continue, and archived records stay readable.";
     "remote.log.delete.on.disable", Boolean, "false",
         "Allows turning `remote.storage.enable` off, which deletes the records that only the \
          archive holds.";

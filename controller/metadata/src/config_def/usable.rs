@@ -1,4 +1,4 @@
-//! Finds values that have their setting's type but could not work.
+//! Finds values that are valid for their setting's type, but that Kuorum cannot use.
 //!
 //! Such a value is refused at runtime. In a file it causes only a warning, so that an upgrade does
 //! not keep a node from starting.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use super::error::ConfigError;
 use super::key::{ConfigKey, Kind};
 
-/// How much of a refused value an error quotes, so that the cause after it is not cut off.
+/// How much of a refused value an error quotes, so that the reason, which follows the value, is not
+/// cut off.
 const MAX_QUOTED_BYTES: usize = 200;
 
 /// Returns the stored form of a value: trimmed and in its type's canonical spelling. Accepts the

@@ -1,6 +1,6 @@
 //! The rows of the table of health codes, in the order in which a report lists them.
 //!
-//! Invariant: a code comes after those that can cause it.
+//! Invariant: a code comes after every code that can cause it.
 
 #[allow(clippy::enum_glob_use)]
 use self::HealthCode::*;
@@ -29,7 +29,7 @@ macro_rules! codes {
     };
 }
 
-/// What takes a broker's replicas out of the ISR.
+/// The faults that take a broker's replicas out of the ISR.
 const REPLICA_FAULTS: &[HealthCode] = &[
     OfflineLogDirectories,
     DiskFull,
@@ -48,21 +48,22 @@ codes! {
         meaning: "these admin addresses belong to different quorums, so clients may write to either cluster",
         remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. After a recovery, \
             stop the controllers of the old quorum. Otherwise correct --admin",
-        details: "Only `kuorum status` can detect two quorums, because it asks each address. See [a lost first \
-            node](quorum.md#the-first-node-has-lost-its-disk).",
+        details: "Only `kuorum status` can detect two quorums, because it asks every address in `--admin`. See [a lost \
+            first node](quorum.md#the-first-node-has-lost-its-disk).",
         alert: Some("KuorumNoActiveController"),
     }
     NotAVoter = "NOT_A_VOTER", Critical, Cluster {
         meaning: "these controllers form a quorum without this controller",
         remedy: "this controller is new, was formatted again or was removed. Admit it with `kuorum quorum add` or \
             `kuorum quorum replace`, or stop it. Ask one of the listed controllers for the cluster's health",
-        details: "Do not restart the other controllers until this one is admitted or stopped. See [the \
-            quorum](quorum.md).",
+        details: "Do not restart the quorum's controllers until the reporting controller is admitted or stopped. See \
+            [the quorum](quorum.md).",
     }
     RecoveryPending = "RECOVERY_PENDING", Critical, Cluster {
         meaning: "the quorum was recovered, and the brokers serve nothing until an operator confirms the recovery",
         remedy: "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
-        details: "See [recovery](recovery.md#two-of-three-controllers-are-gone).",
+        details: "A recovery forms a new quorum after most controllers are lost. See \
+            [recovery](recovery.md#two-of-three-controllers-are-gone).",
     }
     BrokersOfAnotherQuorum = "BROKERS_OF_ANOTHER_QUORUM", Critical, Cluster {
         meaning: "a broker refuses to join, because another controller quorum created its logs: the controllers \
@@ -72,9 +73,8 @@ codes! {
     }
     LostRecords = "LOST_RECORDS", Critical, Cluster {
         meaning: "these offsets were damaged or missing on every replica, and consumers skip them",
-        remedy: "write the records again if you have them, then remove the file that the finding names to clear the \
-            finding",
-        details: "The file may hold the only copy of the damaged bytes, so move it out of the log directory rather \
+        remedy: "write the records again if you have them, then clear the finding by removing the file that it names",
+        details: "That file may hold the only copy of the damaged bytes, so move it out of the log directory rather \
             than delete it. Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the \
             damage may have the records. See [repairs](repair.md).",
     }
@@ -83,19 +83,19 @@ codes! {
             election: its leader lacked them, as after a restore from a disk snapshot",
         remedy: "find the records with `kuorum salvage list`, replay those that the topic lacks, and delete the \
             salvage items. Records that were not salvaged are reported until their broker restarts",
-        details: "This happens when a [broker that was restored from a snapshot became leader while the other \
-            replicas were down](controller.md#restarted-replicas), or when [the machine with a newer snapshot \
-            started last](recovery.md#restoring-machines-from-snapshots). See [replaying salvaged \
-            records](how-to-a-power-cut.md).",
+        details: "Committed records are truncated if a [broker that was restored from a snapshot became leader while \
+            the other replicas were down](controller.md#restarted-replicas), or if [several machines were restored and \
+            the one with a newer snapshot started last](recovery.md#restoring-machines-from-snapshots). See [replaying \
+            salvaged records](how-to-a-power-cut.md).",
     }
     OfflineLogDirectories = "OFFLINE_LOG_DIRECTORIES", Critical, Cluster {
         meaning: "a log directory has failed or did not come back with its broker: its replicas are out of sync \
             and cannot lead",
         remedy: "the broker's log says what went wrong. A disk that hung is used again once it responds; \
             otherwise repair or replace it and start the broker again",
-        details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove it from `log.dirs` to \
-            rebuild its replicas on the broker's other disks. A disk counts as [hung](controller.md#a-hung-disk) \
-            after 5 s.",
+        details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove the directory from \
+            `log.dirs` to rebuild its replicas on the broker's other disks. A disk counts as \
+            [hung](controller.md#a-hung-disk) when it has not responded for 5 s.",
         alert: Some("KuorumOfflineLogDirectory"),
     }
     DiskFull = "DISK_FULL", Critical, Cluster {
@@ -108,10 +108,10 @@ codes! {
     }
     FencedBrokers = "FENCED_BROKERS", Warning, Cluster {
         meaning: "a broker is stopped, cut off, or not caught up yet",
-        remedy: "start it again, or restore its network; its log says why it is still fenced. If the broker is gone \
-            for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
-        details: "Use `systemctl start kuorum-broker` and `journalctl -u kuorum-broker`. See \
-            [decommissioning](balancer.md#decommissioning-a-broker).",
+        remedy: "start the broker again, or restore its network; its log says why it is still fenced. If the broker is \
+            gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
+        details: "With systemd, `systemctl start kuorum-broker` starts the broker, and `journalctl -u kuorum-broker` \
+            shows its log. See [decommissioning](balancer.md#decommissioning-a-broker).",
         alert: Some("KuorumFencedBrokers"),
         causes: &[BrokersOfAnotherQuorum],
     }
@@ -128,16 +128,16 @@ codes! {
     VotersReplaced = "VOTERS_REPLACED", Warning, Cluster {
         meaning: "another controller runs at a voter's address, and cannot vote in its place",
         remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum remove ID` if \
-            its id is not used any more. Otherwise start it on its original metadata.log.dir. Until the voter is \
-            back, replaced or removed, do not restart the other controllers: the quorum could lose its majority",
+            its id is not used any more. Otherwise start the voter on its original metadata.log.dir. Until the voter \
+            is back, replaced or removed, do not restart the other controllers: the quorum could lose its majority",
         details: "See [the quorum](quorum.md#a-controller-has-lost-its-disk).",
     }
     ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Warning, Cluster {
         meaning: "a controller is stopped, paused or cut off, or has lost its directory and was reformatted",
-        remedy: "start it again, or restore its network; the quorum works as long as a majority responds. If its \
-            directory is lost, format and start it, and run `kuorum quorum replace ID`; if it is gone for \
-            good, `kuorum quorum remove ID`",
-        details: "Use `systemctl start kuorum-controller`. See [a lost \
+        remedy: "start the controller again, or restore its network; the quorum works as long as a majority responds. \
+            If its directory is lost, format and start it, and run `kuorum quorum replace ID`; if it is gone for good, \
+            run `kuorum quorum remove ID`",
+        details: "With systemd, `systemctl start kuorum-controller` starts the controller. See [a lost \
             disk](quorum.md#a-controller-has-lost-its-disk).",
         alert: Some("KuorumNodeDown"),
         causes: &[FencedBrokers, UnconfirmedBrokers, VotersReplaced],
@@ -146,7 +146,7 @@ codes! {
         meaning: "no controller is active",
         remedy: "start controllers until a majority is up; until then no leader is elected, no broker is fenced and \
             no topic is created. If the controllers' disks are lost, see docs/recovery.md",
-        details: "See [what works meanwhile](operations.md#without-a-controller-quorum).",
+        details: "See [what works without an active controller](operations.md#without-a-controller-quorum).",
         alert: Some("KuorumNoActiveController"),
         causes: &[ControllersUnreachable],
     }
@@ -169,15 +169,15 @@ codes! {
     }
     VotersBehind = "VOTERS_BEHIND", Warning, Cluster {
         meaning: "a voter responds, but has not applied what the quorum has committed",
-        remedy: "wait if it has just started; otherwise check its log, disk and network. Do not restart the other \
-            controllers meanwhile",
+        remedy: "wait if the voter has just started; otherwise check its log, disk and network. Do not restart the \
+            other controllers meanwhile",
         causes: &[DiskFull, ControllerFilesDamaged, VotersMoved],
     }
     NewConnectionsFail = "NEW_CONNECTIONS_FAIL", Critical, Cluster {
         meaning: "these nodes work together only through connections that are already open, so the next restart or \
             failover can stop the cluster",
         remedy: "restart nothing yet. Correct the certificate, trust store or firewall that the error points to; \
-            stores are reloaded within ten seconds",
+            key stores and trust stores are reloaded within ten seconds",
         alert: Some("KuorumSecurityProblem"),
     }
     TrustStoreUnusable = "TRUST_STORE_UNUSABLE", Critical, Cluster {
@@ -185,8 +185,8 @@ codes! {
             cannot log in",
         remedy: "restart no other broker. Reissue the authority's certificate with CA:TRUE and keyCertSign, \
             keeping its name and key, and put it into the trust store, which is reloaded within ten seconds",
-        details: "A store that holds only the clients' own certificates is reported until one of those clients has \
-            logged in.",
+        details: "A trust store that holds only the clients' own certificates, and no authority's, is reported until \
+            one of those clients has logged in.",
     }
     IssuerKeysMissing = "ISSUER_KEYS_MISSING", Critical, Cluster {
         meaning: "these nodes have not obtained the token issuer's public keys, so OAUTHBEARER logins fail",
@@ -201,10 +201,11 @@ codes! {
         remedy: "restart no other broker. This broker's log and `kuorum doctor` give the reason: correct the \
             listener's certificate, trust store or SASL settings, or the clients' logins",
         details: "The problem is reported after five refusals, the last within five minutes, and ends with the first \
-            successful login. Another broker is taken to accept a client if its listener of the same name has logged \
-            that user in, and is not refusing the client for the same reason. If the client failed before it named a \
-            user, any login on that listener will do. Refusals for an outdated SCRAM password or an expired token \
-            count only if they affect at least two users. Other refusals are reported as the note `LOGINS_REFUSED`.",
+            successful login. Another broker counts as accepting a client if the same user has logged in on that \
+            broker's listener of the same name, and that listener is not refusing the client for the same reason. If \
+            the client failed before it named a user, a login by any user counts. Refusals for an outdated SCRAM \
+            password or an expired token count only if they affect at least two users. Other refusals are reported as \
+            the note `LOGINS_REFUSED`.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing],
     }
     NodePortsOpen = "NODE_PORTS_OPEN", Critical, Cluster {
@@ -212,7 +213,8 @@ codes! {
         remedy: "give the nodes certificates with `kuorum security init`, and map CONTROLLER and the inter-broker \
             listener to SSL without plaintext.allowed, which also closes http.listener (docs/security.md). With a \
             single broker, you can bind these ports to loopback instead",
-        details: "See [the ports](security.md#ports) and [the steps](security.md#securing-a-running-cluster).",
+        details: "Once the nodes use certificates, `http.listener` serves records only to nodes. \
+            See [the ports](security.md#ports) and [the steps](security.md#securing-a-running-cluster).",
         alert: Some("KuorumSecurityProblem"),
     }
     OutOfFileDescriptors = "OUT_OF_FILE_DESCRIPTORS", Warning, Cluster {
@@ -236,14 +238,14 @@ codes! {
         alert: Some("KuorumBrokerLinksDown"),
     }
     SlowDisk = "SLOW_DISK", Warning, Cluster {
-        meaning: "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for it",
+        meaning: "a broker's disk syncs slowly, and every write with acks=all to its replicas waits for that disk",
         remedy: "check the disk and what else uses it; until the disk is repaired, stop that broker or move its \
             replicas away. If the finding names every broker, stop none of them, and repair the storage that they \
             share",
         details: "A disk is slow if, for most of the last 30 s, its syncs took over 100 ms and five times as long as \
-            those of the other disks, or over 1 s if no other disk is being written. The code also covers a disk \
-            that [hangs and stays online](controller.md#a-hung-disk). Draining does not help, because writes wait \
-            for a drained broker too.",
+            those of the other disks, or took over 1 s if no other disk is being written. The code also covers a disk \
+            that [hangs and stays online](controller.md#a-hung-disk). Draining the broker (moving its leaderships \
+            away) does not help, because writes also wait for followers.",
         alert: Some("KuorumSlowDisk"),
         causes: &[OutOfFileDescriptors],
     }
@@ -258,8 +260,8 @@ codes! {
         meaning: "a listener has reached its connection limit, so new clients hang",
         remedy: "close idle clients, which `kuorum clients` lists, or raise the limit that the report names and \
             restart the broker",
-        details: "The limit is `max.connections`, or the listener's share of half the open-file limit if that is \
-            less.",
+        details: "The listeners share half of the broker's open-file limit. A listener's connection limit is its share \
+            or `max.connections`, whichever is less.",
         alert: Some("KuorumConnectionLimitNear"),
     }
     ReplicationStalled = "REPLICATION_STALLED", Notice, Cluster {
@@ -267,7 +269,7 @@ codes! {
             followers could copy its records",
         remedy: "check that broker's network for a wrong MTU or packet loss, then run `kuorum elect-leaders --type \
             preferred`",
-        details: "The finding is a problem, not a note, while the broker is out of sync. See [a leader that cannot \
+        details: "While the broker is out of sync, this finding makes the cluster unhealthy. See [a leader that cannot \
             commit](controller.md#a-leader-that-cannot-commit).",
     }
     BrokersNotInspected = "BROKERS_NOT_INSPECTED", Warning, Cluster {
@@ -275,9 +277,9 @@ codes! {
             their damaged logs, groups and transactions",
         remedy: "if the problem lasts, check that the brokers are running, and open their http.listener port to the \
             controllers and the other brokers; log repairs need that port too",
-        details: "In a cluster of several machines, `http.listener` must not be a loopback address: requests would \
-            reach a different broker, which refuses them. The finding is only a note if the report lacks nothing but \
-            a broker's groups.",
+        details: "In a cluster of several machines, `http.listener` must not be a loopback address: the controller's \
+            requests would reach a different broker, which would refuse them. If only a broker's groups are missing \
+            from the report, the finding is a note and the cluster stays healthy.",
         causes: &[OfflineLogDirectories, UnconfirmedBrokers, NewConnectionsFail, OutOfFileDescriptors,
             BrokerUnreachable, SlowDisk],
     }
@@ -313,19 +315,22 @@ codes! {
     }
     TooFewBrokersForGroups = "TOO_FEW_BROKERS_FOR_GROUPS", Critical, Cluster {
         meaning: "the internal topic of consumer groups needs more replicas than there are brokers",
-        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "The finding is only a note, unless a client has needed the topic in the last five minutes.",
+        remedy: "add brokers, or lower the topic's replication factor with the command that `kuorum status` shows",
+        details: "If no client has needed the topic in the last five minutes, the finding is a note and the cluster \
+            stays healthy.",
     }
     TooFewBrokersForTransactions = "TOO_FEW_BROKERS_FOR_TRANSACTIONS", Critical, Cluster {
         meaning: "the internal topic of transactions needs more replicas than there are brokers",
-        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "The finding is only a note, unless a client has needed the topic in the last five minutes. A \
-            `transaction.state.log.min.isr` above the replication factor means all replicas.",
+        remedy: "add brokers, or lower the topic's replication factor with the command that `kuorum status` shows",
+        details: "If no client has needed the topic in the last five minutes, the finding is a note and the cluster \
+            stays healthy. If `transaction.state.log.min.isr` exceeds the replication factor, all replicas must be in \
+            sync.",
     }
     TooFewBrokersForShareGroups = "TOO_FEW_BROKERS_FOR_SHARE_GROUPS", Critical, Cluster {
         meaning: "the internal topic of share groups needs more replicas than there are brokers",
-        remedy: "add brokers, or lower its replication factor with the command that `kuorum status` shows",
-        details: "The finding is only a note, unless a client has needed the topic in the last five minutes.",
+        remedy: "add brokers, or lower the topic's replication factor with the command that `kuorum status` shows",
+        details: "If no client has needed the topic in the last five minutes, the finding is a note and the cluster \
+            stays healthy.",
     }
     HangingTransactions = "HANGING_TRANSACTIONS", Warning, Cluster {
         meaning: "a transaction is open in a partition, and its coordinator does not end it: read_committed \
@@ -338,8 +343,8 @@ codes! {
     ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", Warning, Cluster {
         meaning: "the archive cannot be used, so uploads, local retention and compaction may be waiting",
         remedy: "check the object store, and the nodes' archive.* settings and permissions. The work resumes by itself",
-        details: "The cause can be a wrong key, a missing bucket, throttling or an outage. See [what waits \
-            meanwhile](archive.md#when-something-fails).",
+        details: "The cause can be a wrong key, a missing bucket, throttling or an outage. See [what waits while the \
+            archive is unavailable](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveNotShared = "ARCHIVE_NOT_SHARED", Warning, Cluster {
@@ -356,10 +361,10 @@ codes! {
         alert: Some("KuorumArchiveProblem"),
     }
     ArchivePrefixInUse = "ARCHIVE_PREFIX_IN_USE", Warning, Cluster {
-        meaning: "a cluster that was started from a copy of this one's disks writes under the same prefix. The \
-            restore points of the two clusters are mixed, and no object is deleted",
+        meaning: "a cluster that was started from a copy of this cluster's disks writes under the same archive prefix. \
+            The restore points of the two clusters are mixed, and no object is deleted",
         remedy: "stop the copied cluster, then run `kuorum archive create-point`",
-        details: "Remove `archive.url` before you start such a copy.",
+        details: "Before you start a cluster from copied disks, remove `archive.url` from its settings.",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveAhead = "ARCHIVE_AHEAD", Warning, Cluster {
@@ -375,20 +380,20 @@ codes! {
         remedy: "remove any lifecycle rule that expires objects, bring the listed objects back from the bucket's \
             versions or replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for \
             new restore points",
-        details: "Missing objects are looked for every six hours, and when the archive has moved. See [objects \
-            that are lost for good](archive.md#when-something-fails).",
+        details: "The cluster checks for missing objects every six hours, and whenever the archive has moved. See \
+            [objects that are lost for good](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveMissedDeletion = "ARCHIVE_MISSED_DELETION", Warning, Cluster {
-        meaning: "these topics were deleted without a complete restore point, so a restore lacks their newest \
+        meaning: "these topics were deleted without a complete restore point, so a restore would lack their newest \
             records",
         remedy: "if the deletion was a mistake, see docs/operations.md#getting-deleted-records-back at once. This \
             problem ends after ten minutes",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveUnchecked = "ARCHIVE_UNCHECKED", Warning, Cluster {
-        meaning: "the check that all nodes can use the archive has not finished, as for a few seconds after a \
-            failover",
+        meaning: "the check that all nodes can use the archive has not finished, which is normal for a few seconds \
+            after a failover",
         remedy: "if the problem lasts, check the named nodes, and whether the object store responds",
         alert: Some("KuorumArchiveProblem"),
         causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable, BrokersNotInspected],
@@ -402,7 +407,7 @@ codes! {
     }
     ArchiveBehind = "ARCHIVE_BEHIND", Critical, Cluster {
         meaning: "the newest restore point is older than three times archive.interval.ms, and a disaster would lose \
-            everything written since",
+            everything written since that point",
         remedy: "fix the cause that the finding names. If the cause is a partition without a leader, start one of \
             its replicas, or exclude its topic with archive.enable=false",
         details: "Writing a restore point needs the object store, and leaders for the internal topics and for the \
@@ -421,7 +426,8 @@ codes! {
     MirrorStopped = "MIRROR_STOPPED", Critical, Cluster {
         meaning: "these partitions no longer copy their source, because they could not stay identical to it",
         remedy: "`kuorum mirrors status NAME` says why. Resume or recopy the partitions, or fail their topics over",
-        details: "No group's offsets are copied while a partition is stopped. See [stopped \
+        details: "To *recopy* a partition is to replace its records from the first one that differs from the source. \
+            While any of a mirror's partitions is stopped, the mirror copies no group's offsets. See [stopped \
             partitions](mirrors.md#stopped-partitions) and [resuming](mirrors.md#resuming-and-recopying).",
         alert: Some("KuorumMirrorStopped"),
     }
@@ -430,12 +436,15 @@ codes! {
             cluster",
         remedy: "stop the source's producers, list the records with `kuorum mirrors verify NAME`, and delete the \
             mirror once you have dealt with those records",
-        details: "See [saving the records](disaster-recovery.md#when-the-first-site-returns).",
+        details: "Promotion ends the copying, and makes a mirrored topic writable. See [saving the \
+            records](disaster-recovery.md#when-the-first-site-returns).",
         alert: Some("KuorumMirrorSourceGrew"),
     }
     MirrorRecordsSalvaged = "MIRROR_RECORDS_SALVAGED", Warning, Cluster {
         meaning: "a recopy or fail-back has moved these records to salvage, which may be their only copy",
         remedy: "export or replay the records that you need with `kuorum salvage`, then delete the salvage items",
+        details: "A *recopy* replaces a mirrored partition's records from the first one that differs from the source. \
+            A *fail-back* mirrors topics back to their original cluster after a failover.",
     }
     MirrorComparing = "MIRROR_COMPARING", Warning, Cluster {
         meaning: "these partitions copy nothing until their logs have been compared with their source",
@@ -454,7 +463,8 @@ codes! {
         meaning: "these mirrors delete records that their source keeps, so a failover would lose them",
         remedy: "`kuorum mirrors status NAME` names the topics. Raise their retention, then recopy them with \
             --from-start to get the deleted records back",
-        details: "See [own retention](mirrors.md#own-retention).",
+        details: "A mirror with [`--own-retention`](mirrors.md#own-retention) applies this cluster's retention \
+            settings instead of following the source's deletions.",
     }
     MirrorTopicSkipped = "MIRROR_TOPIC_SKIPPED", Warning, Cluster {
         meaning: "these mirrors select topics or partitions of their source that they cannot copy",
@@ -464,7 +474,7 @@ codes! {
         alert: Some("KuorumMirrorSkipsTopics"),
     }
     MirrorOffsetsStale = "MIRROR_OFFSETS_STALE", Warning, Cluster {
-        meaning: "the groups' offsets of these mirrors are over a minute old, so a failover would repeat work",
+        meaning: "the group offsets that these mirrors copied are over a minute old, so a failover would repeat work",
         remedy: "`kuorum mirrors status NAME` names the partition that holds the offsets back. End that partition's \
             open transaction at the source, let the partition catch up, or fail its topic over",
         details: "See [groups](mirrors.md#groups).",
@@ -486,8 +496,8 @@ codes! {
     ShareDeliveryFailing = "SHARE_DELIVERY_FAILING", Warning, Cluster {
         meaning: "the members of a share group get no records from a partition",
         remedy: "resolve the cluster's other problems first, then read the log of the partition's leader",
-        details: "Either the partition's log cannot be read, the group's state cannot be stored, or \
-            `share.memory.max.bytes` is used up and must be raised.",
+        details: "There are three possible causes: the partition's records cannot be read, the group's state cannot be \
+            stored, or `share.memory.max.bytes` is used up and must be raised.",
         alert: Some("KuorumShareDeliveryFailing"),
         causes: &[DamagedLogs, LeaderlessPartitions, UnderMinIsrPartitions, TooFewBrokersForShareGroups,
             ArchiveUnavailable],
@@ -503,7 +513,8 @@ codes! {
             may delete them",
         remedy: "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the writes are \
             retried automatically",
-        details: "See [dead letters](queues.md#dead-letters).",
+        details: "A *dead letter* reports a failed record that the group will not deliver again. See [dead \
+            letters](queues.md#dead-letters).",
         alert: Some("KuorumDeadLettersFailing"),
         causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
     }
@@ -528,9 +539,10 @@ codes! {
         remedy: "if clients cannot connect either, correct advertised.listeners, the firewall or the load balancer, \
             and drain the broker until the address works",
         details: "The active controller connects to every client listener every 5 s, and sends ApiVersions to the \
-            listeners without TLS. An address is reported when it has failed twice at a step that at least half of \
-            the brokers passed. If two brokers advertise the same address, the broker that registered later is \
-            reported. Leadership does not move, because clients may use a different network than the controller.",
+            listeners without TLS. An address is reported when the connection or the request has failed twice, while \
+            the same step succeeded for at least half of the brokers. If two brokers advertise the same address, the \
+            broker that registered later is reported. The broker keeps its leaderships, because clients may use a \
+            different network than the controller.",
         causes: &[OutOfFileDescriptors, ConnectionLimitReached],
     }
     ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
@@ -542,7 +554,7 @@ codes! {
         meaning: "name lookups (DNS) are slow or fail; these nodes use the last good answers, and will be slow to \
             restart or to notice a changed address",
         remedy: "repair the name server before you restart or move nodes",
-        details: "Slow means over 250 ms. See [host names](quorum.md#host-names).",
+        details: "A lookup is slow if it takes over 250 ms. See [host names](quorum.md#host-names).",
     }
     SlowQuorumDisk = "SLOW_QUORUM_DISK", Notice, Cluster {
         meaning: "slow syncs delay the quorum, and can prevent elections",
@@ -557,9 +569,9 @@ codes! {
         remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks within six hours; restart no \
             node until the clocks are correct",
         details: "The note shows how far each node's clock is ahead or behind. The reference is the time that most \
-            brokers use for retention, and a difference below a minute shows as 0. Any of the clocks may be the \
-            right one. A broker that [keeps an earlier \
-            time](faults.md#clocks) also shows that time, and for how long it keeps it.",
+            brokers use for retention, and a difference below a minute shows as 0. The reference itself may be wrong. \
+            After the clocks jump forward, brokers [keep counting from the time before the jump](faults.md#clocks). \
+            For each such broker, the note also shows the time that it uses, and for how long it will do so.",
     }
     LogBlocked = "LOG_BLOCKED", Notice, Cluster {
         meaning: "the stderr of these nodes fails or is not read, so their log lines are delayed or lost; records \
@@ -570,7 +582,7 @@ codes! {
     }
     ControllerLogReverted = "CONTROLLER_LOG_REVERTED", Notice, Cluster {
         meaning: "within the last hour, a controller came back without metadata log entries that it had \
-            acknowledged, and the quorum's leader sent them again",
+            acknowledged, and the quorum's leader sent those entries again",
         remedy: "unless the controller was restored from a copy, its disk loses synced writes and should be replaced",
     }
     UnreplicatedRecordsTruncated = "UNREPLICATED_RECORDS_TRUNCATED", Notice, Cluster {
@@ -590,7 +602,7 @@ codes! {
     FilesRebuilt = "FILES_REBUILT", Notice, Cluster {
         meaning: "these files were damaged or outdated, and their broker has replaced them",
         remedy: "check that broker's disk. The note ends when the broker restarts",
-        details: "The files are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
+        details: "The replaced files are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
             [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's topics.",
     }
     ConfigFilesDisagree = "CONFIG_FILES_DISAGREE", Notice, Cluster {
@@ -647,20 +659,21 @@ codes! {
     BalancerBlocked = "BALANCER_BLOCKED", Notice, Cluster {
         meaning: "the balancer cannot move some replicas",
         remedy: "`kuorum balancer` says why and what to do",
-        details: "See [the blockers](balancer.md#blockers).",
+        details: "See [what can block a move](balancer.md#blockers).",
         causes: &[FencedBrokers, UnconfirmedBrokers, LeaderlessPartitions, UnderMinIsrPartitions],
     }
     InternalTopicsFewReplicas = "INTERNAL_TOPICS_FEW_REPLICAS", Notice, Cluster {
         meaning: "the internal topics have few replicas: losing one broker can stop consumer groups or transactions, \
             and losing its disk can lose their state",
         remedy: "add replicas with `kuorum topics replicate`",
-        details: "This happens when a cluster has grown from one node. See [adding \
+        details: "A cluster that has grown from one node keeps the few replicas that it started with. See [adding \
             replicas](operations.md#adding-replicas).",
     }
     ArchiveShortRetention = "ARCHIVE_SHORT_RETENTION", Notice, Cluster {
-        meaning: "archive.retention.ms is less than archive.interval.ms, so every restore point but the newest is \
-            deleted after a day",
+        meaning: "the value of archive.retention.ms is less than archive.interval.ms, so every restore point but the \
+            newest expires",
         remedy: "raise archive.retention.ms to keep the restore points that still exist",
+        details: "An expired restore point stays usable for one more day before it is deleted.",
     }
     ArchiveNeedsUpgrade = "ARCHIVE_NEEDS_UPGRADE", Notice, Cluster {
         meaning: "nothing is archived yet, because the cluster's feature levels do not support the archive",
@@ -669,6 +682,7 @@ codes! {
     RestoreUnfinished = "RESTORE_UNFINISHED", Notice, Cluster {
         meaning: "the older records of these restored partitions are only in the archive",
         remedy: "`kuorum archive copy-inherited` brings them back to the replicas once any upgrade is finished",
+        details: "A restore with `--rehearsal` does not download the older records.",
     }
     MirrorSourceTopicMissing = "MIRROR_SOURCE_TOPIC_MISSING", Notice, Cluster {
         meaning: "these mirrors have topics that their source no longer lists",
@@ -693,15 +707,15 @@ codes! {
         meaning: "these consumer groups have had members for a minute or more, and their topics have records, but no \
             member has committed an offset",
         remedy: "read the consumers' logs: the consumers may be failing on their first record",
-        details: "A consumer that starts at the end of an idle topic looks the same until its first commit. Groups \
-            of `kafka-console-consumer` are left out. The note stays after the members have left, until the group \
-            commits or is deleted. `kuorum groups describe` names the group's clients.",
+        details: "A consumer that starts at the end of an idle topic also causes this note, until its first commit. \
+            Groups of `kafka-console-consumer` are not reported. The note stays after the members have left, until the \
+            group commits or is deleted. `kuorum groups describe` names the group's clients.",
     }
     StuckGroups = "STUCK_GROUPS", Notice, Application {
         meaning: "these consumer groups have members but make no progress",
         remedy: "`kuorum groups describe GROUP` shows the assignment, and `kuorum events --group GROUP` the \
             causes of rebalances; also check the consumers' logs",
-        details: "See [how far behind](consumer-groups.md#how-far-behind).",
+        details: "See [how far behind a group is](consumer-groups.md#how-far-behind).",
         alert: Some("KuorumGroupBehind"),
         causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
     }
@@ -732,7 +746,7 @@ codes! {
             topic",
         remedy: "read the records from the topic before retention deletes them: the leader's log gives the first \
             offsets. Set the group's errors.deadletterqueue.topic.name",
-        details: "The note ends early if the partition's leader changes. See [dead \
+        details: "The note ends before the 24 hours are over if the partition's leader changes. See [dead \
             letters](queues.md#dead-letters).",
     }
     LoginsRefused = "LOGINS_REFUSED", Notice, Application {
@@ -753,7 +767,7 @@ codes! {
     CertificatesExpiring = "CERTIFICATES_EXPIRING", Info, Cluster {
         meaning: "new connections fail once a certificate or its issuer has expired",
         remedy: "replace the key store file; it is reloaded without a restart",
-        details: "The note appears 30 days before the expiry, and the alert fires 14 days before it. `kuorum \
+        details: "The note appears 30 days before the expiry, and the alert fires 14 days before the expiry. `kuorum \
             security init --nodes NAME --renew` makes a new certificate.",
         alert: Some("KuorumCertificateExpiring"),
     }
@@ -780,7 +794,7 @@ codes! {
     AuthorizerInAuditMode = "AUTHORIZER_IN_AUDIT_MODE", Info, Cluster {
         meaning: "requests that the ACLs deny are recorded but allowed",
         remedy: "set authorizer.mode=enforce when the audit log shows no more denied requests",
-        details: "To apply the change, restart the nodes one by one.",
+        details: "To apply the new mode, restart the nodes one by one.",
     }
     TopicsWeakDurability = "TOPICS_WEAK_DURABILITY", Info, Application {
         meaning: "in these replicated topics, a fault on one node can lose acknowledged records or stop writes",
@@ -798,7 +812,8 @@ codes! {
     PageCacheDurability = "PAGE_CACHE_DURABILITY", Info, Application {
         meaning: "these topics have acks.durability=page.cache",
         remedy: "unless that is intended, set acks.durability=flushed",
-        details: "See [what an acknowledgement means](operations.md#what-an-acknowledgement-means).",
+        details: "With `page.cache`, a write is acknowledged before it is on disk, so a power failure can lose it. See \
+            [what an acknowledgement means](operations.md#what-an-acknowledgement-means).",
     }
     ZookeeperIgnored = "ZOOKEEPER_IGNORED", Info, Cluster {
         meaning: "the node has settings for ZooKeeper, which are ignored, so it runs as a cluster of one node",
@@ -815,14 +830,14 @@ codes! {
         meaning: "the replicas of a broker that is gone for good are not replaced. Upgraded clusters start with the \
             balancer off",
         remedy: "to have them replaced, set balancer.mode=heal",
-        details: "See [the balancer](balancer.md).",
+        details: "The balancer moves replicas between brokers automatically. See [the balancer](balancer.md).",
     }
     ReplicasCopying = "REPLICAS_COPYING", Info, Cluster {
         meaning: "these brokers are copying records from the leaders",
         remedy: "wait for them; if a broker is not catching up, check its disk, its network and the replication \
             throttles",
-        details: "The estimate of the remaining time assumes the recent speed. Copying [slows down in favour of \
-            producers' writes](operations.md#background-work).",
+        details: "The note estimates the remaining time from the recent copying speed. Copying [slows down in favour \
+            of producers' writes](operations.md#background-work).",
     }
     RestoreRefilling = "RESTORE_REFILLING", Info, Cluster {
         meaning: "the replicas of restored partitions are downloading their older records from the archive",
@@ -836,6 +851,7 @@ codes! {
     ArchiveOtherClusters = "ARCHIVE_OTHER_CLUSTERS", Info, Cluster {
         meaning: "other clusters have objects at this archive.url, each under its own prefix",
         remedy: "a restore from this URL needs --point",
+        details: "The option `--point` selects a restore point, and so the cluster to restore.",
     }
     VoterJoining = "VOTER_JOINING", Info, Cluster {
         meaning: "a new controller is catching up",
