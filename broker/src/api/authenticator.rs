@@ -114,7 +114,7 @@ pub(crate) struct Attempt<'a> {
     pub claimed_user: Option<&'a Principal>,
     /// Who logged in, or why the login failed.
     pub result: Result<&'a Principal, &'a str>,
-    /// What a failed login shows about `claimed_user`.
+    /// If the login failed, what the failure shows about `claimed_user`.
     pub refusal_kind: RefusalKind,
 }
 

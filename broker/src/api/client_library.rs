@@ -1,4 +1,4 @@
-//! Recognises the client libraries that need other responses than Kafka gives.
+//! Recognises the client libraries that need a response that differs from Kafka's.
 
 use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 
@@ -18,7 +18,7 @@ impl ClientLibrary {
     /// Returns the library that sent this request.
     pub fn of(client: &ApiVersionsRequest) -> Self {
         let name = &client.client_software_name;
-        // A binding reports either librdkafka's name or its own.
+        // A language binding of librdkafka reports either librdkafka's name or its own.
         if name.contains("rdkafka")
             || name.starts_with("confluent-kafka")
             || client.client_software_version.contains("rdkafka")
@@ -31,9 +31,9 @@ impl ClientLibrary {
         }
     }
 
-    /// Whether the client can send a batch to a new leader before the one that the old leader
-    /// dropped. librdkafka can: it has a thread for each broker, and stops counting a batch as in
-    /// flight before it requeues it.
+    /// Whether the client can send a batch to a new leader before an earlier batch that the old
+    /// leader dropped. librdkafka can: it has a thread for each broker, and stops counting a batch
+    /// as in flight before it requeues it.
     pub fn reorders_batches(self) -> bool {
         self == Self::Librdkafka
     }
@@ -50,7 +50,8 @@ impl ClientLibrary {
 /// later do (docs/adr/0019-a-silent-client-is-woken.md). An unknown version counts as 2.10 or
 /// later.
 pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
-    // Releases before 1.3 send no version, so a lower number is the version of something else.
+    // librdkafka sends no version before 1.3, so a number below 1.3 must be the version of
+    // something else.
     let unaffected = (1, 3)..(2, 10);
     ClientLibrary::of(client) == ClientLibrary::Librdkafka
         && !librdkafka_version(client).is_some_and(|version| unaffected.contains(&version))

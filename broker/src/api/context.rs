@@ -60,7 +60,7 @@ pub struct Context {
     pub redirects: Arc<Redirects>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,
-    /// Counts the errors of a client's connection.
+    /// Counts this connection's errors for the admin API's list of clients.
     pub usage: Option<Arc<UsageCounter>>,
 }
 

@@ -123,8 +123,8 @@ impl Dispatch {
         silences
     }
 
-    /// Whether another broker leads a partition of the transaction log of which this broker has a
-    /// replica.
+    /// Whether this broker is a replica of a `__transaction_state` partition that another broker
+    /// leads.
     fn has_successor(&self) -> bool {
         let (image, me) = (self.services.metadata.image(), self.services.config.node_id);
         let topic = image.topic(TRANSACTION_STATE);
@@ -252,7 +252,7 @@ impl Service for Dispatch {
         });
         let mut attempt = Attempt::certificate(listener, address.to_canonical(), Err(reason));
         attempt.claimed_user = claimed.as_ref();
-        // With SASL, the certificate does not name the user.
+        // A certificate identifies the user only on a listener without SASL.
         if known.is_some_and(|listener| listener.sasl.is_none()) {
             attempt.refusal_kind = RefusalKind::User;
         }
@@ -315,8 +315,8 @@ impl Service for Dispatch {
             Login::Sasl(login) => match login.route(&self.services, &frame) {
                 Route::Handler => {}
                 Route::Close(reason) => {
-                    // Count a refusal only before the first login. A client whose session has
-                    // expired only needs to connect again.
+                    // Count the request as refused only if the client has never logged in on this
+                    // connection. A client whose session has expired only needs to connect again.
                     if let Some(api) = api_of(&frame).filter(|_| login.limits().awaiting_login) {
                         session.listed.usage.refused(api, CLOSED, Some(reason));
                     }
@@ -422,7 +422,7 @@ impl Service for Dispatch {
                         },
                     );
                 }
-                // A failed Produce has recorded its own error.
+                // Produce is excluded because its handler has already recorded the error.
                 (Some(usage), Outcome::Close(_)) if row.api != ApiKey::Produce => {
                     usage.failed(row.api, CLOSED)
                 }
@@ -457,7 +457,8 @@ impl Service for Dispatch {
             }
         };
         let stalled = async {
-            // The next request of a throttled client may be waiting to be read.
+            // A throttled client is not idle: its next request may be waiting to be read. So wait
+            // for the throttling to end first.
             if let Some(until) = session.pause.until() {
                 tokio::time::sleep_until(until).await;
             }

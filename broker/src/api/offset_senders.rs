@@ -1,6 +1,6 @@
 //! Decides when to close a connection in order to wake a librdkafka producer that is sending
-//! offsets. Since 2.10 it can wait for a dead group coordinator until one of its connections opens
-//! or closes (docs/adr/0019-a-silent-client-is-woken.md).
+//! offsets to a transaction. Since version 2.10, librdkafka can wait for a dead group coordinator
+//! until one of its connections opens or closes (docs/adr/0019-a-silent-client-is-woken.md).
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -22,13 +22,15 @@ const MIN_SILENCE: Duration = Duration::from_secs(1);
 /// The longest time that a connection may be idle before it is closed. This equals librdkafka's
 /// `reconnect.backoff.max.ms`, so reconnecting is never delayed.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
-/// How long a new connection is compared with the open transactions. This is long enough to load
-/// the transactions, and to close the producer's previous connection.
+/// For how long after a connection opens the broker checks whether it may belong to a producer that
+/// is sending offsets. This is long enough to load the open transactions, and to close the
+/// producer's previous connection.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 /// For this long after the broker's first connection, a new connection may come from a client that
 /// was connected before the broker restarted.
 const RETURN_TIME: Duration = Duration::from_secs(12);
-/// How long all connections share the result of one pass over the transactions.
+/// How long all connections share the result of one scan of the transactions that this broker
+/// coordinates.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Producers with offsets in an open transaction, and how long each transaction has been unchanged.
@@ -89,7 +91,7 @@ impl OffsetSenders {
     }
 }
 
-/// What a connection's requests say about its client.
+/// What a connection's requests show about whether its client is sending offsets to a transaction.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     /// The client may have sent AddOffsetsToTxn on an earlier connection, or to an earlier
@@ -103,7 +105,8 @@ enum Phase {
     Other,
 }
 
-/// Follows the requests of one connection.
+/// Tracks one connection's requests, to tell whether its client is a producer that may be stuck
+/// waiting for a dead group coordinator.
 #[derive(Debug)]
 pub struct OffsetSender {
     all: Arc<OffsetSenders>,
@@ -128,7 +131,8 @@ impl OffsetSender {
         }
     }
 
-    /// Must be called with every request.
+    /// Tracks whether the client is sending offsets. Must be called with every request on the
+    /// connection.
     pub fn observe(&mut self, request: &Request) {
         match request {
             Request::AddOffsetsToTxn(add) => {
@@ -162,9 +166,9 @@ impl OffsetSender {
         };
     }
 
-    /// Completes when the connection, idle from now on, should be closed. `scan` applies
-    /// [`silence_of`] to all transactions. `has_successor` says whether another broker coordinates
-    /// transactions that this one may have coordinated.
+    /// Completes when the connection should be closed to wake its client, assuming that no further
+    /// request arrives. `scan` applies [`silence_of`] to all transactions. `has_successor` says
+    /// whether another broker coordinates transactions that this one may have coordinated.
     pub async fn stalled(&self, scan: impl Fn() -> Silences, has_successor: impl Fn() -> bool) {
         let idle_since = Instant::now();
         match (self.phase, &self.entry) {
@@ -172,8 +176,8 @@ impl OffsetSender {
                 sleep(MIN_SILENCE).await;
                 if arrived.load(Relaxed) {
                     // The offsets have reached the group coordinator, so the application is
-                    // probably just slow. Wait longer, unless a broker leaves, which may have lost
-                    // the response.
+                    // probably just slow. Wait longer, unless a broker leaves the cluster, because
+                    // the TxnOffsetCommit response may then be lost.
                     let mut departures = self.departures.clone();
                     let rest = MAX_SILENCE.saturating_sub(MIN_SILENCE);
                     let _ = timeout(rest, departures.changed()).await;
@@ -280,8 +284,9 @@ mod tests {
         }
     }
 
-    /// Each row has the steps, for how many seconds the producer's transaction has had offsets
-    /// afterwards, and after how many more the connection is closed. `+` marks another connection.
+    /// Columns: the steps, where `+` marks a step on another connection; for how many seconds the
+    /// producer's transaction with offsets has been unchanged; and after how many seconds the
+    /// connection is closed.
     #[tokio::test(start_paused = true)]
     async fn only_a_connection_that_may_wait_for_a_group_coordinator_is_closed() {
         for (steps, silent, expected) in [
@@ -328,7 +333,8 @@ mod tests {
         }
     }
 
-    /// The producer asked for its coordinator just before the failover, and that broker restarted.
+    /// A producer looked up its transaction coordinator just before a failover, and the broker that
+    /// it was given has since restarted.
     #[tokio::test(start_paused = true)]
     async fn a_restarted_coordinator_sends_unused_connections_to_its_successor() {
         for row @ (uptime, step, has_successor, expected) in [

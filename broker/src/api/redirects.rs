@@ -1,9 +1,9 @@
 //! Limits how often a leader that is cut off from the cluster sends a consumer to look for another
 //! leader, by returning an error.
 //!
-//! The leader may not have been replaced. Then clients return at once after each error, and those
-//! that stop at the end of a partition never see that end. So between two errors, a connection gets
-//! ordinary responses.
+//! The leader may not have been replaced. If so, consumers come straight back after each error, and
+//! a consumer that waits for the end of a partition would never see that end. So between two
+//! errors, a connection gets ordinary responses.
 
 use std::mem::take;
 use std::time::Duration;
@@ -11,11 +11,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The least time between two redirects on one connection. It is well above librdkafka's
-/// `fetch.error.backoff.ms`, so that a redirected partition is fetched again in between.
+/// The least time between two redirects (errors that make a consumer look for another leader) on
+/// one connection. It is well above librdkafka's `fetch.error.backoff.ms`, so that a redirected
+/// partition is fetched again in between.
 pub const REDIRECT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The redirects of one connection.
+/// Tracks when a fetch on one connection was last redirected, that is, given an error that makes
+/// the consumer look for another leader.
 #[derive(Debug, Default)]
 pub struct Redirects(Mutex<Latest>);
 
@@ -27,14 +29,16 @@ struct Latest {
 }
 
 impl Redirects {
-    /// Must be called once for each fetch. Returns whether that fetch may be redirected.
+    /// Must be called once for each fetch. Returns whether that fetch may get an error that makes
+    /// the consumer look for another leader.
     pub fn begin_fetch(&self, now: Instant) -> bool {
         let mut latest = self.0.lock();
         !take(&mut latest.is_previous_fetch)
             && latest.at.is_none_or(|at| now >= at + REDIRECT_INTERVAL)
     }
 
-    /// Records that the current fetch is being redirected.
+    /// Records that the current fetch gets an error that makes the consumer look for another
+    /// leader.
     pub fn record(&self, now: Instant) {
         *self.0.lock() = Latest {
             at: Some(now),
@@ -47,7 +51,8 @@ impl Redirects {
 mod tests {
     use super::*;
 
-    /// Each row has the milliseconds at which fetches begin, and those of the redirected ones.
+    /// Columns: the times at which fetches begin, and the times of the fetches that are redirected,
+    /// in milliseconds.
     #[test]
     fn redirects_are_spaced_and_never_consecutive() {
         let rows: [(&[u64], &[u64]); 3] = [

@@ -56,7 +56,8 @@ impl<'a> SequencedBatch<'a> {
         self.producer
     }
 
-    /// Whether the producer has numbered no batch before this one in its epoch.
+    /// Whether this batch has sequence 0, and so is the producer's first for the partition in its
+    /// epoch.
     pub fn is_first(&self) -> bool {
         self.sequence == Sequence(0)
     }
@@ -73,7 +74,7 @@ impl<'a> SequencedBatch<'a> {
 pub enum Order {
     /// The producer has no refused batch for this partition.
     Unrelated,
-    /// The producer has gone back to its oldest unfinished batch.
+    /// The batch is a retry: the producer has gone back to its oldest unfinished batch.
     Retries,
     /// The batch comes after the refused one, which has not been sent again.
     Overtakes,
@@ -81,11 +82,11 @@ pub enum Order {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Refusal {
-    /// The latest refused batch, if the producer will send it again.
+    /// The sequence number of the latest refused batch, if the producer will send that batch again.
     retriable: Option<Sequence>,
     /// Whether a batch has been rejected for good, which leaves a gap that the producer cannot fill.
     has_rejected: bool,
-    /// How often a gap has been answered with a retriable error.
+    /// How many times a sequence gap has been answered with a retriable error.
     gaps: u8,
     first_gap: Option<Monotonic>,
 }
@@ -110,7 +111,8 @@ impl RefusedBatches {
         });
     }
 
-    /// Records that `batch` has a gap. Returns whether its producer should retry once more.
+    /// Records that `batch` leaves a sequence gap. Returns whether its producer should retry once
+    /// more.
     #[cfg_attr(feature = "mutations", without(RefusedBatchesAreOvertaken => false))]
     pub fn defer_gap(&self, batch: &SequencedBatch<'_>, now: Monotonic) -> bool {
         self.update(batch, |refusal| {
@@ -137,7 +139,7 @@ impl RefusedBatches {
         }
     }
 
-    /// Compares `batch` with the latest refused one.
+    /// Compares `batch` with the latest refused batch of the same producer and partition.
     pub fn order(&self, batch: &SequencedBatch<'_>) -> Order {
         let refused = self.latest.lock();
         if refused.is_empty() {

@@ -1,8 +1,8 @@
-//! Compares this machine's clock with the controllers' clocks, and tells the broker's [`Clock`] what
-//! [`kuorum_replication::clocks`] decides.
+//! Compares this machine's clock with the controllers' clocks, and corrects the broker's [`Clock`]
+//! by the rules in [`kuorum_replication::clocks`].
 //!
-//! A leader whose clock is ahead would expire records and groups' offsets on every replica, and one
-//! that is behind would refuse current timestamps.
+//! Without the correction, a leader whose clock is ahead would expire records and committed offsets
+//! too early on every replica. A leader whose clock is behind would refuse current timestamps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(crate) struct ClockWatch {
     controllers: ControllerClient,
     membership: Arc<Membership>,
     metadata: Arc<MetadataCache>,
-    /// The client for other brokers.
+    /// The HTTP client with which other brokers are asked for their time.
     http: Client,
 }
 
@@ -60,7 +60,8 @@ impl ClockWatch {
         }
     }
 
-    /// Runs until dropped.
+    /// Keeps comparing this machine's clock with the controllers' clocks, until the future is
+    /// dropped.
     pub async fn run(self) {
         self.metadata.caught_up().await;
         let (clock, mut expiry) = (&self.clock, None);
@@ -99,7 +100,8 @@ impl ClockWatch {
         let requests = voters.iter().map(|voter| self.ask_controller(voter));
         let mut responses = FuturesUnordered::from_iter(requests);
         let mut clocks = BTreeMap::new();
-        // Decide after each response, so that a silent controller delays no correction of timestamps.
+        // Decide after each response, so that an unresponsive controller does not delay the
+        // correction of this broker's clock.
         while let Some(response) = responses.next().await {
             clocks.extend(response);
             if let Some(origin) = confirmed(own, &clocks, voters.len()) {
@@ -142,7 +144,8 @@ impl ClockWatch {
     }
 }
 
-/// Compares the clocks with `now`, for the health report. Returns the default if all agree.
+/// Returns how far this machine's clock, the controllers' clocks and the clock used to expire data
+/// differ from `now`, for the health report. Returns `ClockSkew::default()` if all agree.
 fn skew(
     now: Now,
     own: WallOrigin,

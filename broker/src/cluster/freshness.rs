@@ -1,6 +1,7 @@
 //! Confirms that this broker's metadata is current before retention or compaction runs.
 //!
-//! A broker that was paused or cut off may have missed a longer retention or another cleanup policy.
+//! A broker that was paused or cut off may have missed a change that lengthens a topic's retention
+//! or alters its `cleanup.policy`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,9 @@ pub struct Freshness {
 }
 
 impl Freshness {
-    /// Returns `true` once the replicas have every change that was committed before this call.
-    /// `work` names the task that is postponed if the confirmation fails. Nothing is written, so
-    /// this works on full disks.
+    /// Returns `true` once this broker's replicas have applied every metadata change that was
+    /// committed before this call. `work` names the task that is postponed if the confirmation
+    /// fails. Nothing is written, so this works on full disks.
     #[cfg_attr(feature = "mutations", without(MetadataUnconfirmed => true))]
     pub async fn confirm(&self, work: &'static str) -> bool {
         let result = self.catch_up().await;
@@ -38,7 +39,8 @@ impl Freshness {
     }
 
     async fn catch_up(&self) -> Result<(), String> {
-        // Only a controller that holds the quorum's lease responds.
+        // A deposed controller cannot give a stale answer: only the holder of the quorum's lease
+        // responds.
         let quorum = self.controllers.describe_quorum(TIMEOUT).await;
         let last = quorum.map_err(|error| error.to_string())?.high_watermark - 1;
         let mut applied = self.metadata.subscribe();

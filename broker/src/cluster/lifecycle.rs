@@ -40,11 +40,12 @@ use super::presence;
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shorter heartbeat interval while fenced, so that the broker is unfenced sooner.
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
-/// A shorter heartbeat interval during controlled shutdown, and while a planned change of leader
-/// holds writes.
+/// The shorter heartbeat interval that is used during controlled shutdown, and while `acks=1`
+/// writes are delayed for a planned change of leader.
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
-/// This long before the deadline of a controlled shutdown, the partitions are handed over even to
-/// successors that lag. Otherwise they would have no leader until this broker's session expires.
+/// This long before the deadline of a controlled shutdown, leadership is handed over even to
+/// followers that lag. Otherwise the partitions would have no leader until this broker's session
+/// expires.
 const LAST_HANDOVER_TIME: Duration = Duration::from_secs(1);
 /// Controlled shutdown is abandoned once no active controller has responded for this long.
 const SHUTDOWN_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -144,8 +145,9 @@ impl Membership {
         self.wake.notify_one();
     }
 
-    /// Returns the holds on `acks=1` writes. Other code reads the holds under a partition's lock,
-    /// so taking a partition's lock while the holds are borrowed could deadlock.
+    /// Returns the `Holds`, which say when `acks=1` writes must wait because a leader may change.
+    /// Do not take a partition's lock while borrowing them: other code reads them under that lock,
+    /// so this could deadlock.
     pub fn holds(&self) -> &watch::Sender<Holds> {
         &self.holds
     }
@@ -184,7 +186,7 @@ impl Membership {
         }
     }
 
-    /// Sets the other brokers that do not answer this one.
+    /// Sets the list of brokers that this broker cannot reach, which its heartbeats report.
     pub fn set_unreachable(&self, brokers: BTreeSet<BrokerId>) {
         self.condition.lock().unreachable = brokers;
     }
@@ -200,8 +202,8 @@ impl Membership {
         std::mem::replace(&mut self.condition.lock().syncs, syncs.clone()) != *syncs
     }
 
-    /// Returns a watch on what the latest heartbeat's response said about disks. It holds `None`
-    /// before the first response, and under an older controller.
+    /// Returns a watch on what the latest heartbeat's response said about disks. The value is
+    /// `None` before the first response, and if the controller's release is too old to send it.
     pub fn disk_orders(&self) -> watch::Receiver<Option<DiskOrders>> {
         self.disk_orders.subscribe()
     }
@@ -249,7 +251,8 @@ impl Membership {
         }
     }
 
-    /// Returns the clock by which data expires, once it has been compared with the controllers'.
+    /// Returns the clock that is used to expire data, or `None` until this machine's clock has been
+    /// compared with the controllers' clocks.
     pub(crate) fn expiry_clock(&self) -> Option<ExpiryClock> {
         *self.expiry_clock.lock()
     }

@@ -57,12 +57,14 @@ impl MetadataCache {
         *self.offset.borrow()
     }
 
-    /// Returns the latest time at which the image is known to have had every committed change.
+    /// Returns the latest time at which this broker's metadata is known to have had every committed
+    /// change.
     pub fn confirmed_at(&self) -> Timestamp {
         Timestamp(self.confirmed_at.load(Ordering::Acquire))
     }
 
-    /// Notes that the active controller has confirmed the image as of `time`.
+    /// Notes that the active controller has confirmed that this broker's metadata was current at
+    /// `time`.
     pub fn set_confirmed_at(&self, time: Timestamp) {
         self.confirmed_at.store(time.0, Ordering::Release);
     }

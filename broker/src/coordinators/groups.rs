@@ -124,7 +124,8 @@ impl Coordinators<Groups> {
     /// transaction may have ended and the offsets are refused.
     ///
     /// # Errors
-    /// COORDINATOR_LOAD_IN_PROGRESS in that case, or any error from `is_open` or the group.
+    /// COORDINATOR_LOAD_IN_PROGRESS if a marker arrived during the check, or any error from
+    /// `is_open` or the group.
     pub async fn commit_in_transaction(
         &self,
         group: &str,

@@ -169,8 +169,9 @@ impl Coordinators<Transactions> {
 
     async fn handle_once(&self, id: &str, ask: Request) -> Result<Response, ErrorCode> {
         let led = self.shard_of(id)?;
-        // Without an epoch for each transaction, a deposed coordinator mistakes the EndTxn of a
-        // later transaction for a retry, and reports success without writing anything.
+        // If the producer's epoch does not rise with each transaction, a deposed coordinator could
+        // mistake the EndTxn of a later transaction for a retry, and report success without writing
+        // anything.
         let ends_in_same_epoch = matches!(&ask, Request::End(end) if end.version < RAISES_EPOCHS);
         let mut is_repeated_end = false;
         let response = self.ask(id, Some(WRITE_TIMEOUT), |shard, token, now, fx| {
@@ -185,9 +186,8 @@ impl Coordinators<Transactions> {
     }
 }
 
-/// Whether an error that follows from a shard's state makes clients abort or stop. A deposed
-/// coordinator must not return such an error, because its state lacks what its successor has
-/// recorded.
+/// Whether `error` makes clients abort or stop. A deposed coordinator must not derive such an error
+/// from its own state, which lacks what the new coordinator has recorded.
 fn is_final(error: ErrorCode) -> bool {
     matches!(
         error,

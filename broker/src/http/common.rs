@@ -20,7 +20,8 @@ use crate::api::services::BrokerServices;
 pub(crate) struct HttpServices {
     pub broker: Arc<BrokerServices>,
     pub group_watch: Arc<GroupWatch>,
-    /// Held while a thread lists stray logs, so that a hung disk blocks at most one thread.
+    /// Held while a thread lists stray logs (logs that the broker no longer uses), so that a hung
+    /// disk blocks at most one thread.
     pub stray_listing: Arc<Semaphore>,
     pub in_sync: InSync,
     pub reachable: Reachable,

@@ -77,7 +77,8 @@ pub struct GroupWatch {
     share_sessions: Arc<ShareSessions>,
     config: Arc<BrokerConfig>,
     leaders: Leaders,
-    /// Since when each share group has lacked its state in a topic.
+    /// For each share group and topic whose share state is not initialized yet, when that was first
+    /// seen.
     uninitialized: Mutex<BTreeMap<(String, TopicId), Monotonic>>,
     /// Signals that a caller wants a fresh snapshot of the groups.
     wake: Notify,

@@ -1,6 +1,7 @@
-//! The broker's part of the health report. The routes for single parts serve older controllers.
+//! Serves the broker's section of the health report. Older controllers use the routes that each
+//! return a single part of that section.
 //!
-//! Invariant: a part that fails or is slow is named as unfinished, and does not delay the others.
+//! Invariant: a part that fails or is slow is listed as unfinished, and does not delay the others.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -143,8 +144,9 @@ async fn strays(services: WeakServices) -> Response {
     Json(strays).into_response()
 }
 
-/// Lists the logs with records that the broker no longer uses. The directories are read on each
-/// request, so a log that an operator has removed is no longer reported.
+/// Lists the logs that contain records but belong to none of this broker's replicas. The
+/// directories are read on each request, so a log that an operator has removed is no longer
+/// reported.
 async fn list_strays(services: &Arc<HttpServices>) -> Option<Vec<StrayLog>> {
     let permit = Arc::clone(&services.stray_listing)
         .acquire_owned()

@@ -1,6 +1,7 @@
 //! Counts one connection's requests, bytes, throttling, errors and refusals.
 //!
-//! A request costs two updates under a lock that only its connection and a report take.
+//! Each request updates the counters twice, under a lock that only its own connection and the
+//! listing of clients use.
 
 mod refusals;
 
@@ -26,7 +27,7 @@ use uuid::Uuid;
 
 use refusals::{Refusals, Severity};
 
-/// Rates cover the current window and the one before.
+/// The length of a counting window. A client's rates cover the current window and the previous one.
 const WINDOW: Duration = Duration::from_secs(15);
 /// Topic names and messages are cut to this length, which is Kafka's limit for a topic's name.
 /// Clients can ask for longer ones.
@@ -35,12 +36,12 @@ const MAX_TEXT_BYTES: usize = 249;
 /// The counters of an open connection.
 #[derive(Debug)]
 pub struct UsageCounter {
-    /// The start of window 0, which all connections of a broker share.
+    /// When the first counting window began. All connections of a broker use the same value.
     origin: Instant,
     usage: Mutex<Usage>,
 }
 
-/// The counts of one connection or several.
+/// The request, byte and error counts of one connection, or the sum for several connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     total: ClientCounts,
@@ -61,9 +62,9 @@ struct Failure {
     message: Option<String>,
 }
 
-/// The gravest error of one topic in a response.
+/// The most severe error of one topic in a response.
 struct TopicError<'a> {
-    /// Each version of a response has the name, the id or both.
+    /// The topic's name. Depending on its version, a response has the name, the id or both.
     name: &'a str,
     id: Uuid,
     code: ErrorCode,
@@ -124,7 +125,8 @@ impl UsageCounter {
         }
     }
 
-    /// Records an error that concerns no topic, and that is no refusal.
+    /// Records an error that concerns no topic. The client is not reported as refused because of
+    /// it.
     pub fn failed(&self, api: ApiKey, error: &'static str) {
         self.record(Failure::now(api, error, None), Severity::Ordinary);
     }
@@ -210,7 +212,8 @@ impl Usage {
         self.refusals.merge(other.refusals);
     }
 
-    /// Converts the counts, `uptime` after the start of window 0.
+    /// Converts the counts to a `ClientUsage` with rates per minute. `uptime` is the time since the
+    /// first counting window began.
     pub fn report(
         mut self,
         uptime: Duration,

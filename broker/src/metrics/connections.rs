@@ -22,11 +22,13 @@ use parking_lot::Mutex;
 
 use super::client_usage::{Usage, UsageCounter};
 
-/// How many clients a report lists, and how many of each kind are remembered after they left.
+/// The most clients that a report lists. It also limits the disconnected clients that are
+/// remembered, separately for refused clients and for the others.
 const MAX_CLIENTS: usize = 1_000;
 /// How long a client is remembered after a connection closed.
 const CLOSED_KEPT: Duration = Duration::from_secs(15 * 60);
-/// Dropped clients that expire within this time of each other share a counter.
+/// Clients that are evicted from the list of disconnected clients share one counter if they would
+/// have expired within this time of each other.
 const DROPPED_STEP: Duration = Duration::from_secs(60);
 /// Names that a client chooses, such as its client id, are truncated to this many characters in
 /// reports.
@@ -44,7 +46,7 @@ pub struct Connection {
     pub since: Timestamp,
 }
 
-/// What the connections of one client have in common.
+/// The identity of a client. Connections with equal values in all fields count as one client.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Client {
     principal: String,
@@ -61,10 +63,10 @@ struct Closed {
     usage: Usage,
 }
 
-/// The clients of one kind whose connections have closed.
+/// A bounded list of disconnected clients. Refused clients and other clients have separate lists.
 #[derive(Debug, Default)]
 struct Departures {
-    /// In the order in which their last connections closed.
+    /// The clients, in the order in which their last connections closed.
     clients: LinkedHashMap<Client, Closed>,
     /// How many clients were dropped to make room, by the time at which they would have expired.
     dropped: VecDeque<(Instant, usize)>,
@@ -85,7 +87,7 @@ pub struct Connections {
     started: Instant,
 }
 
-/// A guard that keeps a connection listed as open until it is dropped.
+/// Keeps a connection listed as open until this guard is dropped.
 #[derive(Debug)]
 pub struct Listed {
     pub usage: Arc<UsageCounter>,

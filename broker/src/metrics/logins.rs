@@ -32,7 +32,7 @@ metric_table! {
     }
 }
 
-/// Refused logins are reported until this long after the last refusal.
+/// Refused logins stay in the health report for this long after the last one.
 const REFUSALS_REPORTED: Duration = Duration::from_secs(5 * 60);
 
 /// How many users, and how many distinct refusals, a listener remembers.
@@ -42,7 +42,7 @@ const MAX_RECENT: usize = 256;
 /// treated as accidents.
 const MIN_SUSPICIOUS: u64 = 5;
 
-/// The logins on the listeners with TLS or SASL.
+/// Counts the logins on the listeners that use TLS or SASL.
 #[derive(Debug, Default)]
 pub struct Logins {
     counters: LoginCounters,
@@ -51,14 +51,15 @@ pub struct Logins {
 
 #[derive(Debug)]
 struct ListenerLogins {
-    /// Unlike the metric, this includes TLS clients without a certificate.
+    /// How many connections were allowed to send requests. Unlike the login metric, this includes
+    /// TLS clients without a certificate.
     admitted: u64,
     refused: u64,
     users: LruCache<u32, ()>,
     refusals: LruCache<LoginRefusal, Seen>,
 }
 
-/// How often a refusal has happened, and when and from where it last did.
+/// How many times one kind of login refusal has happened, and the time and address of the latest.
 #[derive(Debug)]
 struct Seen {
     count: u64,
@@ -194,8 +195,8 @@ mod tests {
 
     #[test]
     fn accidents_beside_an_old_password_are_not_reported() {
-        // Besides an old password from host 1: a refusal's kind, its host, how often it happens,
-        // and whether it is reported.
+        // Host 1 is refused for an outdated password in every row. Columns: the kind of a second
+        // refusal, its host, how many times it happens, and whether it is reported.
         for row @ (kind, host, count, is_reported) in [
             (Unnamed, 1, 50, false),
             (Unnamed, 2, 4, false),

@@ -39,7 +39,8 @@ impl Traffic {
 }
 
 impl Topics {
-    /// Counts a partition that refused a batch, if its topic has a replica here.
+    /// Counts a refused batch in `topic`'s failed-produce metric, if this broker has a replica of
+    /// the topic.
     pub fn produce_failed(&self, topic: TopicId) {
         if let Some(traffic) = self.0.lock().get(&topic).and_then(Weak::upgrade) {
             traffic.failed_produces.inc();

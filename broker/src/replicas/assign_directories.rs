@@ -31,7 +31,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// disk busy. The delay is safe, because no acknowledged data depends on these syncs.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
-/// How long a shutdown waits for the assignments that are still queued.
+/// How long a shutdown waits for queued replica-to-directory assignments to reach the controllers.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.
 const MAX_ASSIGNMENTS: usize = 200;
@@ -44,7 +44,7 @@ pub type Placement = (TopicId, PartitionIndex, DirectoryId);
 pub struct Placements {
     waiting: Mutex<HashMap<(TopicId, PartitionIndex), DirectoryId>>,
     wake: Notify,
-    /// Whether an assignment is queued or in flight.
+    /// Whether a replica-to-directory assignment is queued or in flight.
     is_pending: watch::Sender<bool>,
     /// Cancelled at shutdown. From then on, assignments are sent at once instead of being batched.
     flushing: CancellationToken,
@@ -59,7 +59,8 @@ impl Placements {
         self.wake.notify_one();
     }
 
-    /// Reports the queued assignments at once, and waits for the controllers' response.
+    /// Reports the queued replica-to-directory assignments at once, and waits for the controllers'
+    /// response.
     ///
     /// A broker that stops may next start without its volume. The controllers wait for that volume
     /// only if they know that a replica is on it.
@@ -86,7 +87,8 @@ impl Placements {
         }
     }
 
-    /// Returns the next batch to report. The previous one must be acknowledged or put back.
+    /// Returns the next batch of assignments to send to the controllers. The previous batch must
+    /// already have been acknowledged or requeued.
     fn take(&self) -> Vec<Placement> {
         let mut waiting = self.waiting.lock();
         self.is_pending.send_replace(!waiting.is_empty());

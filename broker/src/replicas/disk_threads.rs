@@ -62,7 +62,7 @@ pub(super) async fn blocking<T: Default + Send + 'static>(
     match spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime is shutting down.
+        // The task was cancelled, which happens only when the runtime shuts down.
         Err(_) => T::default(),
     }
 }
@@ -70,7 +70,8 @@ pub(super) async fn blocking<T: Default + Send + 'static>(
 /// Runs slow, blocking work such as truncation or decompression on the current thread, after
 /// handing this Tokio worker's other tasks to another thread.
 pub(crate) fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
-    // `block_in_place` is large, and would otherwise be compiled once for each caller.
+    // This function is not generic, because `block_in_place` is large and would otherwise be
+    // compiled once for each caller.
     fn run(work: &mut dyn FnMut()) {
         match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
             Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
@@ -120,14 +121,14 @@ pub(crate) fn run_briefly_blocking<R>(work: impl FnOnce() -> R) -> R {
     }
 }
 
-/// Counts the current thread in [`BLOCKING_WORKERS`] until it is dropped.
+/// Counts the current thread in [`BLOCKING_WORKERS`] until this guard is dropped.
 struct BlockingGuard {
     is_last_worker: bool,
 }
 
 impl BlockingGuard {
-    /// Returns `None` on a flush thread or a fetcher's own thread, which takes no worker away from
-    /// requests.
+    /// Counts the current thread as a blocked runtime worker. Returns `None` on a flush thread or a
+    /// replica fetcher's own thread, because blocking there delays no requests.
     fn enter() -> Option<Self> {
         let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         (workers > 1).then(|| Self {

@@ -30,7 +30,8 @@ const CHECKS_IN_TIME: u32 = 12;
 /// operations.
 const MAX_LATE_CHECKS: u32 = 120;
 
-/// A disk is probed, if at all, after this many checks without a sync in time.
+/// A disk is probed with a directory sync only after this many checks in which no sync has
+/// completed promptly.
 const CHECKS_UNTIL_PROBE: u32 = 4;
 
 /// The hang detector for one log directory's disk.
@@ -43,9 +44,10 @@ pub struct DiskWatch {
     /// For how many periodic checks the disk has had operations that are taking too long.
     hung_checks: u32,
     hangs: bool,
-    /// The number of checks since a sync last completed in time, if one has.
+    /// The number of periodic checks since a sync last completed promptly, or `None` if none ever
+    /// has.
     since_in_time: Option<u32>,
-    /// For how many more checks the disk counts as late.
+    /// For how many more periodic checks the disk's status stays `SyncStatus::Late`.
     late_checks: u32,
 }
 
@@ -55,7 +57,7 @@ pub enum Usage {
     #[default]
     Normal,
     /// The disk is hung. Only the replicas that are still in the ISR are served, and neither
-    /// metadata changes nor background work wait for it.
+    /// metadata changes nor background work wait for the disk.
     Restricted,
     /// The disk is hung, nothing on it is served, and heartbeats report it as offline.
     Offline,
@@ -128,7 +130,7 @@ impl DiskWatch {
         self.hangs
     }
 
-    /// Returns what the checks so far have shown.
+    /// Returns how promptly the disk completes syncs, according to the periodic checks so far.
     pub fn status(&self) -> SyncStatus {
         if self.hangs {
             SyncStatus::Hung
@@ -189,8 +191,9 @@ mod tests {
 
     #[test]
     fn only_a_recent_sync_without_late_ones_shows_that_a_disk_works() {
-        // Each character is a second in which syncs complete (s), nothing happens (.), or one
-        // operation lasts (-). Below it is the status: InTime, idle (.), Late or Hung.
+        // The first string has one character per second: syncs complete (s), nothing happens (.),
+        // or one operation is still running (-). The second string has the expected status in each
+        // second: `InTime` (T), `Idle` (.), `Late` (L) or `Hung` (H).
         for (seconds, expected) in [
             ("..s....", "..TTT.."),
             ("s--ss", "TTTTT"),
@@ -277,7 +280,8 @@ mod tests {
     /// hung.
     #[test]
     fn only_an_idle_disk_that_is_not_late_is_probed() {
-        // The operation in flight and for how many checks, and whether a probe is due afterwards.
+        // Each step has the id of the running disk operation, if any, and the number of checks that
+        // the step lasts. Each row ends with whether a probe is due after its steps.
         type Step = (Option<u64>, u32);
         let rows: [(&[Step], bool); 5] = [
             (&[(None, 4)], true),

@@ -1,5 +1,6 @@
-//! Keeps the broker's holds on `acks=1` writes current, and finds the successors of the held
-//! partitions for its heartbeats. The rules are in [`kuorum_replication::hold`].
+//! Keeps track of when this broker must delay ("hold") `acks=1` writes because a leader may change.
+//! For the affected partitions, it also finds the followers that could take over ("successors"),
+//! which heartbeats report. The rules are in [`kuorum_replication::hold`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,9 @@ use tracing::warn;
 use super::replica_manager::ReplicaManager;
 use crate::cluster::{Membership, MetadataCache};
 
-/// The shortest and the longest interval between two checks of the held partitions' followers. A
-/// follower without a backlog catches up in about one fetch.
+/// The shortest and the longest interval between two checks of whether the followers have caught
+/// up, while writes are delayed for a change of leader. A follower without a backlog catches up in
+/// about one fetch.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,7 +30,7 @@ pub(super) struct HoldWatch {
 }
 
 impl HoldWatch {
-    /// Runs until dropped.
+    /// Keeps the delays of `acks=1` writes up to date, until the future is dropped.
     pub(super) async fn run(self) {
         let holds = self.membership.holds();
         let (mut changes, mut applied) = (holds.subscribe(), self.metadata.subscribe());
@@ -63,8 +65,9 @@ impl HoldWatch {
         }
     }
 
-    /// Finds the successors of the held partitions, and sends a heartbeat at once if they have
-    /// changed. Returns whether the controller is waiting for the successors of any partition.
+    /// For each partition whose writes are delayed for a change of leader, finds the followers that
+    /// could take over ("successors"). Sends a heartbeat at once if they have changed. Returns
+    /// whether the controller is waiting for the successors of any partition.
     async fn find_successors(&self) -> bool {
         let holds = self.membership.holds();
         let awaited: Vec<_> = holds.borrow().awaited().collect();
@@ -81,7 +84,8 @@ impl HoldWatch {
             for (item, successors) in found {
                 has_news |= holds.set_successors(item, successors);
             }
-            // Setting successors ends no hold, so do not notify the held writes.
+            // Do not wake the delayed writes: recording which followers could take over does not
+            // let them continue.
             false
         });
         if has_news {
@@ -95,11 +99,12 @@ impl HoldWatch {
         // replicas have been created, so a replica that is missing then really has no log.
         let image = self.metadata.image();
         if let Some(hosted) = self.replicas.get(topic_id, index) {
-            // A locked partition is looked at again in the next poll.
+            // If the partition's lock is busy, the next poll tries again.
             return (!hosted.hangs())
                 .then(|| hosted.try_with(|partition, _| partition.successors()))?;
         }
-        // Without a log, there are no records to hand over.
+        // This broker has no log for the partition, so no broker lacks any of its records and any
+        // of them can take over.
         let partition = image.partition(topic_id, index);
         Some(Successors {
             leader_epoch: partition

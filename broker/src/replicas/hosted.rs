@@ -315,8 +315,8 @@ impl Hosted {
         result
     }
 
-    /// The non-generic work after a step. It is kept out of [`Self::step`], which is compiled once
-    /// for each caller.
+    /// Does the non-generic work that follows each change to the partition. It is kept out of
+    /// [`Self::step`], which is compiled once for each caller.
     fn after_step(&self, partition: &mut Partition<AnyDir>, effects: &Effects) {
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
         self.note_damage(partition);
@@ -373,7 +373,8 @@ impl Hosted {
             self.damage.lock().at = partition.log().damaged_at().filter(|_| is);
         }
         if was != is {
-            // Whoever sees the flag must also see where the damage is.
+            // Use `Release`, so that a thread that sees `damaged` also sees the position of the
+            // damage.
             self.damaged.store(is, Ordering::Release);
             self.sinks.damage_changed.notify_one();
         }

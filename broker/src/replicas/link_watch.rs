@@ -1,9 +1,9 @@
 //! Finds the brokers that this broker cannot reach, for its heartbeats and the partitions it leads.
 //!
-//! Any recent bytes of a response to a fetch show that a link works. Other brokers are probed,
-//! because a broker that has handed over its leaderships is no longer fetched from. Heartbeats also
-//! name the leaders whose links are saturated, because probes and records queue there without any
-//! fault.
+//! The link to a broker works if part of a Fetch response has recently arrived from it. The
+//! remaining brokers are probed, because a broker that has handed over its leaderships is no longer
+//! fetched from. Heartbeats also name the leaders whose links are saturated, because probes and
+//! records queue there without any fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl LinkWatch {
         let brokers = failures.keys().copied().collect();
         for hosted in self.replicas.all() {
             let now = self.clock.now();
-            // A locked partition is notified at the next tick.
+            // If the partition's lock is busy, the partition is notified at the next tick.
             hosted.try_with(|partition, effects| partition.on_unreachable(&brokers, now, effects));
             consume_budget().await;
         }

@@ -129,7 +129,7 @@ impl LogCleaner {
         }
     }
 
-    /// Returns the logs that are due for compaction, dirtiest first.
+    /// Returns the logs that are due for compaction, highest dirty ratio first.
     fn due(&self) -> Vec<Arc<Hosted>> {
         let mut due = self.replicas.all_current();
         for hosted in &due {
@@ -144,7 +144,7 @@ impl LogCleaner {
         due
     }
 
-    /// Compacts the logs that are still `due` by their current settings.
+    /// Compacts each log in `due`, unless its current settings no longer call for compaction.
     fn clean(&self, due: Vec<Arc<Hosted>>, settings: Settings, pacer: &mut Pacer<'_>) {
         for hosted in due {
             pacer.begin_log(&hosted);

@@ -36,7 +36,8 @@ const RETENTION_WHEN_FULL: Duration = Duration::from_secs(5);
 /// batches written since.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The bounds on how often the metadata is confirmed for the expiry of groups' offsets.
+/// The shortest and the longest interval at which the broker confirms that its metadata is current,
+/// which it must do before it expires groups' committed offsets.
 const MIN_CONFIRMATION: Duration = Duration::from_secs(1);
 const MAX_CONFIRMATION: Duration = Duration::from_secs(60);
 
@@ -106,7 +107,7 @@ pub async fn run(
     tokio::join!(ticks, confirmations, join_all(directories));
 }
 
-/// What retention needs.
+/// The services that the retention loop of a log directory uses.
 struct Retention<'a> {
     replicas: &'a Arc<ReplicaManager>,
     reports: &'a EventReports,
@@ -115,13 +116,15 @@ struct Retention<'a> {
 }
 
 impl Retention<'_> {
-    /// Applies retention in one log directory, so that a hung disk delays no other.
+    /// Applies retention in one log directory, so that a hung disk does not delay the other
+    /// directories.
     async fn run(self, id: DirectoryId, dir: &AnyDir, period: Duration, stop: &CancellationToken) {
         let mut passes = every(period);
         let mut budget = EventBudget(EventBudget::BURST);
         while next_retention(&mut passes, dir, stop).await {
-            // Read the time before confirming the metadata. If the process is paused after the
-            // confirmation, no more data then expires under settings that may be outdated.
+            // Read the time before confirming that the metadata is current. If the process is
+            // paused after the confirmation, retention then uses the earlier time, and deletes
+            // nothing extra under settings that may have changed.
             let now = self.clock.earliest_now();
             let confirmation = stop.run_until_cancelled(self.freshness.confirm("retention"));
             let Some(is_confirmed) = confirmation.await else {
@@ -139,15 +142,16 @@ impl Retention<'_> {
     }
 }
 
-/// Writes the checkpoints of one log directory, so that a hung disk delays no other.
+/// Writes the checkpoints of one log directory, so that a hung disk does not delay the other
+/// directories.
 async fn write_checkpoints(
     replicas: &Arc<ReplicaManager>,
     id: DirectoryId,
     interval: Duration,
     stop: &CancellationToken,
 ) {
-    // Only a checkpoint lets recovery notice missing records, so a broker that keeps crashing must
-    // write one as soon as it may.
+    // Write the first checkpoint as early as possible. Recovery needs a checkpoint to notice
+    // missing records, and a broker that keeps crashing might never reach the end of an interval.
     let mut poll = every(TICK);
     while !replicas.log_dirs().is_settled() && next(&mut poll, stop).await {}
     let mut checkpoints = every(interval);

@@ -12,11 +12,13 @@ use kuorum_storage::AnyDir;
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 
-/// One replica's part in the pacing of its disk. No method waits for the disk.
+/// Measures one replica's writes, and says when its background work must pause to leave the disk to
+/// producers. No method waits for the disk.
 #[derive(Debug)]
 pub(crate) struct Pacing {
     disk: Arc<Mutex<DiskPacer>>,
-    /// Shared by all replicas of the broker.
+    /// How fast the catching-up replicas reduce their lag. All replicas of the broker share this
+    /// value.
     gain: Arc<Mutex<GainRate>>,
     state: Mutex<State>,
 }
@@ -25,14 +27,18 @@ pub(crate) struct Pacing {
 struct State {
     /// The leader epoch that the other fields belong to.
     epoch: Option<LeaderEpoch>,
-    /// When the write that is being timed began, and where it ends. One at a time is enough.
+    /// The start time and the end offset of the write that is being timed. Timing one write at a
+    /// time is enough.
     write: Option<(Now, Offset)>,
     is_catching_up: bool,
-    /// Set while this follower catches up, if its leader reports the remaining bytes.
+    /// The progress of this follower while it catches up, if its leader reports the remaining
+    /// bytes.
     copy: Option<Progress>,
-    /// The latest [`CatchUp::share`].
+    /// The percentage of time that the leader's disk allows for background work, from the latest
+    /// [`CatchUp::share`].
     leaders_share: Option<Share>,
-    /// Set while this leader has chunks to upload.
+    /// The progress of this leader's uploads to the archive, or `None` if nothing is left to
+    /// upload.
     upload: Option<Progress>,
 }
 
@@ -94,11 +100,12 @@ impl Pacing {
         }
     }
 
-    /// Records a response of the leader to this follower.
+    /// Updates this follower's catch-up progress from a Fetch response.
     pub(super) fn fetched(&self, size: ResponseSize, catch_up: Option<CatchUp>, now: Monotonic) {
         let mut state = self.state.lock();
         state.is_catching_up = catch_up.is_some() || size.backlog_bytes > 0;
-        // A follower that has all committed records joins the ISR with its next fetch.
+        // Do not slow down a follower that has all committed records: it joins the ISR with its
+        // next fetch.
         let unfinished = catch_up.filter(|_| size.backlog_bytes > 0);
         state.leaders_share = unfinished.and_then(|catch_up| catch_up.share);
         state.copy = catch_up.map(|catch_up| {
@@ -110,7 +117,8 @@ impl Pacing {
         });
     }
 
-    /// Returns how long this follower must delay its next fetch, for its own disk or the leader's.
+    /// Returns how long this catching-up follower must delay its next fetch, to leave its own disk
+    /// or the leader's disk to producers' writes.
     pub(super) fn copy_pause(&self, now: Now) -> Option<Duration> {
         let state = self.state.lock();
         let is_gaining = state.copy.is_some_and(|copy| !copy.is_behind());
@@ -123,7 +131,8 @@ impl Pacing {
         copy.map_or(0, |copy| copy.remaining_bytes())
     }
 
-    /// Records that `bytes` of the `remaining` ones were read for the archive.
+    /// Records that `bytes` were read for upload to the archive, out of the `remaining` bytes to
+    /// upload.
     pub(super) fn uploaded(&self, bytes: u64, remaining: u64, now: Monotonic) -> Progress {
         let mut state = self.state.lock();
         let upload = state.upload.get_or_insert(Progress::new(remaining));
@@ -131,7 +140,7 @@ impl Pacing {
         *upload
     }
 
-    /// Records that no chunk is left to upload.
+    /// Records that this replica has nothing left to upload to the archive.
     pub(super) fn finish_uploads(&self) {
         self.state.lock().upload = None;
     }

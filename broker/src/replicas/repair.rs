@@ -42,8 +42,8 @@ const MAX_REPAIRS: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The least wait after a failed attempt. One that took longer is followed by as long a wait.
 const RETRY: Duration = Duration::from_millis(500);
-/// A worn sector can take seconds to fail, so reading it again may use only one part in this many
-/// of the disk's time, with waits of at most `MAX_READ_RETRY`.
+/// Reading a worn sector can take seconds to fail. So retries of a failed read may use only
+/// 1/`READ_RETRY_SHARE` of the disk's time, but never wait longer than `MAX_READ_RETRY`.
 const READ_RETRY_SHARE: u32 = 10;
 const MAX_READ_RETRY: Duration = Duration::from_secs(60);
 /// The timeouts for a request that is answered from memory, and for one that reads the disk.

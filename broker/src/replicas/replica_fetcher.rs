@@ -123,7 +123,8 @@ pub struct FetchLimits {
 struct Shared {
     leader: BrokerId,
     client_id: String,
-    /// The class of this fetcher's replicas, or `None` while no bulk fetchers may run.
+    /// Whether this fetcher serves replicas with small or with bulk fetches, or `None` while no
+    /// separate bulk fetchers may run.
     class: Mutex<Option<FetchClass>>,
     wake: Arc<Notify>,
     fetches: Mutex<FetcherSession<Arc<Hosted>>>,
@@ -238,7 +239,8 @@ struct LeaderFetcher {
     held_since: Option<Instant>,
     /// The partitions whose flushes that request may still be waiting for.
     held_for: Vec<Arc<Hosted>>,
-    /// The partitions that need a fetcher of the other class, and have no fetch in flight.
+    /// The partitions that must move between a small and a bulk fetcher, and have no fetch in
+    /// flight.
     reclassified: Vec<Key>,
     turn: usize,
     last_sent: Instant,
@@ -421,7 +423,8 @@ impl LeaderFetcher {
                 {
                     self.reclassified.push(*key);
                 }
-                // The records may be on their way, so asking again would send them twice.
+                // A response that is still arriving may carry this partition's records, so fetching
+                // again would transfer them twice.
                 FollowerStep::Fetch { ticket, .. }
                     if is_receiving && fetches.awaited(*key).any(|sent| sent == ticket) => {}
                 FollowerStep::Fetch { .. } if pause.is_some() => due_requests.pause = pause,

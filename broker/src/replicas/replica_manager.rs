@@ -77,11 +77,11 @@ pub struct ReplicaManager {
     hosts: Hosts,
     set: ReplicaSet<Hosts>,
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
-    /// The newest image that the replicas were given.
+    /// The newest metadata image that was applied to the replicas.
     image: Mutex<Arc<MetadataImage>>,
-    /// Locked while an image is applied or a replica is recreated.
+    /// Locked while a metadata image is applied or a replica is recreated.
     applying: tokio::sync::Mutex<Applying>,
-    /// The log directories whose replicas have missed a change while their disk was hung.
+    /// The log directories whose replicas have missed a metadata change while their disk was hung.
     behind: Mutex<BTreeSet<DirectoryId>>,
     start_requested: Notify,
     pub(super) deletion_lock: DeletionLock,
@@ -102,7 +102,8 @@ impl ReplicaManager {
             .responded_within(leader, within)
     }
 
-    /// See [`Fetchers::saturated`].
+    /// Returns the leaders that have lately had more records than a fetcher could take at once. See
+    /// [`Fetchers::saturated`].
     pub fn saturated(&self) -> BTreeSet<BrokerId> {
         self.hosts.dependencies.fetchers.saturated()
     }
@@ -165,7 +166,8 @@ impl ReplicaManager {
         for (_, dir) in self.log_dirs().roots() {
             dir.finish_recovery();
         }
-        // Opening a log deletes the salvaged items whose records it still has.
+        // Opening a log deletes the saved copies of truncated records if the log still has those
+        // records, so the index of the copies must be refreshed.
         self.hosts.dependencies.salvage.request_scan();
         opened
     }
@@ -197,7 +199,8 @@ impl ReplicaManager {
         self.set.all()
     }
 
-    /// The replicas that are known to have their current settings, which retention and compaction need.
+    /// Returns the replicas whose topic settings are known to be current. Retention and compaction
+    /// may run only on these replicas.
     pub fn all_current(&self) -> Vec<Arc<Hosted>> {
         let behind = self.behind.lock().clone();
         (self.set).all_that(|hosted| !hosted.hangs() && !behind.contains(&hosted.directory))
@@ -241,7 +244,7 @@ impl ReplicaManager {
             .snapshot_producers(&self.hosts, directory, interval);
     }
 
-    /// Returns the lowest share of time that background work has on any of the disks.
+    /// Returns the lowest percentage of time for which background work may use any of the disks.
     pub fn background_share(&self) -> Share {
         let (pacers, now) = (self.hosts.pacers.values(), self.hosts.now());
         let shares = pacers.map(|pacer| pacer.lock().share(now));

@@ -30,7 +30,8 @@ use crate::replicas::replica_manager::ReplicaManager;
 const FILE: &str = "scrub-progress";
 /// The bytes of one read. A write may have to wait for it.
 const STEP_BYTES: u64 = 256 * 1024;
-/// A read counts as at least this much, so that many small logs do not use up a disk's operations.
+/// The rate limit counts each read as at least this many bytes, so that checking many small logs
+/// does not use up a disk's IOPS.
 const MIN_READ_BYTES: u64 = 32 * 1024;
 /// How long a broker runs before the scrub starts, and how often the position is saved.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -77,7 +78,8 @@ impl Progress {
     }
 }
 
-/// Returns how long to rest after a read of `bytes`. `None` means for ever.
+/// Returns how long to pause after a read of `bytes` to stay within `bytes_per_second`. `None`
+/// means that checking must stay paused.
 fn rest(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
     let counted = match bytes {
         0 => 0,

@@ -268,8 +268,9 @@ impl SaslLogin {
         (response, error)
     }
 
-    /// Whether every broker should give this error. The passwords in a listener's own settings may
-    /// differ between brokers.
+    /// Whether `error` means that the client's credentials are outdated, so that every broker would
+    /// refuse them. Passwords in a listener's own settings do not count, because they may differ
+    /// between brokers.
     fn is_outdated(&self, error: &AuthError) -> bool {
         let is_scram = matches!(self.session.mechanism(), Some(Mechanism::Scram(_)));
         let mut options = self.listener.sasl.iter();

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 /// The approximate memory of an entry without its records.
 const ENTRY_BYTES: usize = 400;
-/// How many partitions can be decompressed at once.
+/// The number of partitions whose batches can be decompressed concurrently.
 const DECODE_LOCKS: usize = 16;
-/// How long batches that are larger than the cache are kept without being used.
+/// How long unused batches are kept if they are too large for the main cache.
 const OVERSIZED_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Identifies a log's contents. Entries from before a truncation or compaction are never found
@@ -226,7 +226,8 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_batch_is_evicted() {
-        // The batches fit the cache, or only the room for oversized ones.
+        // The batches fit into the main cache in the first case, and only into the separate cache
+        // for oversized batches in the second.
         for cache in [
             BatchCache::new(2 * ENTRY_BYTES, 0),
             BatchCache::new(1, 2 * ENTRY_BYTES),

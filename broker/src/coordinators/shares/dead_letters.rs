@@ -28,7 +28,7 @@ const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const TOPIC_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
-/// The start of the names of the headers that describe a failure.
+/// The name prefix of the headers that say why a record was sent to the dead-letter topic.
 const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// This version names the topic by its id, so a recreated topic cannot escape the checks.
@@ -44,13 +44,14 @@ pub struct Source<'a> {
     pub partition: PartitionIndex,
 }
 
-/// A failed record.
+/// A record that a share group failed to process, to be written to the dead-letter topic.
 #[derive(Clone, Debug)]
 pub struct Letter {
     pub offset: Offset,
     pub delivery_count: i16,
     pub cause: Cause,
-    /// Empty unless the group copies records.
+    /// The original record's key, value and headers. Empty unless the group is configured to copy
+    /// records to its dead-letter topic.
     pub record: RecordCopy,
 }
 

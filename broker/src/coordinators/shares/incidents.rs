@@ -1,5 +1,6 @@
-//! Recently expired locks and discarded records. The counts outlive the share-partitions that
-//! counted them, so that health still reports a group whose members have left.
+//! Counts the recently expired record locks and the discarded records of share groups. The counts
+//! are kept after a share-partition is unloaded, so that the health report still covers a group
+//! whose members have left.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// How long expired locks and discarded records are reported after the last occurrence.
+/// How long expired record locks are reported after the last one. `DISCARDS_LIFETIME` is the
+/// equivalent for discarded records.
 const LOCKS_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const DISCARDS_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// The least time between two log lines about the same kind of incident in one share-partition.
@@ -26,7 +28,7 @@ struct Counts {
     discarded: Count,
 }
 
-/// A count that returns to zero once it has not grown for its lifetime.
+/// A counter that returns to zero if nothing is added to it before `until`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
     value: u64,
@@ -41,7 +43,7 @@ impl Count {
             .map_or(0, |_| self.value)
     }
 
-    /// Returns whether the addition should be logged.
+    /// Adds `count`, and keeps the total for another `lifetime`. Returns whether a log line is due.
     fn add(&mut self, count: u64, lifetime: Duration, now: Instant) -> bool {
         if count == 0 {
             return false;

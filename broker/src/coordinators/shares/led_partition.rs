@@ -136,8 +136,8 @@ impl LedPartition {
         self.refresh()?;
         let result = self.act(|it, now| it.acknowledge(member, batches, now))?;
         if result.is_err() {
-            // Even a refused request applies its accepts of records whose lock has expired, so the
-            // state may have changed.
+            // The state may have changed even if the request was refused, because its Accept
+            // acknowledgements still apply to records whose lock has expired.
             self.wake();
         }
         Ok(result)

@@ -204,7 +204,8 @@ impl SharePartitions {
         self.resources.failures.recent()
     }
 
-    /// Returns the locks that have recently expired, and the records that were discarded.
+    /// Returns how many record locks have recently expired in a share-partition, and how many of
+    /// its records were discarded.
     pub fn incidents(&self, key: &ShareKey) -> Incidents {
         self.resources.incidents.get(key)
     }

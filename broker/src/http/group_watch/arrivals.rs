@@ -1,6 +1,8 @@
-//! Remembers where partitions ended, to bound how long an unread record has been in its log.
+//! Remembers partitions' earlier end offsets, which give an upper bound on how long an unread
+//! record has been in its log.
 //!
-//! Producers set timestamps, so a record that was stamped hours ago may have just arrived.
+//! A record's timestamp cannot show this: producers set it, so a record that was stamped hours ago
+//! may have just arrived.
 //!
 //! Invariant: the bound is never below the real wait, so it cannot hide a group that is behind.
 
@@ -10,10 +12,10 @@ use std::time::Duration;
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::{Monotonic, Offset};
 
-/// How long an observation is kept.
+/// How long an observed end offset is kept.
 const KEPT: Duration = Duration::from_secs(3600);
-/// Old observations are thinned out. The allowed gap between two observations is a quarter of their
-/// age, or this duration if that is longer.
+/// Old observations of a partition's end offset are thinned out. The allowed gap between two
+/// observations is a quarter of their age, or this duration if that is longer.
 const MIN_GAP: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -28,7 +30,8 @@ impl Arrivals {
     pub fn observe(&mut self, partition: Key, end: Offset, at: Monotonic) {
         if at.since(self.swept_at) >= KEPT {
             self.swept_at = at;
-            // This forgets deleted topics, and those that no group reads any more.
+            // Forget the partitions that are no longer observed, because their topic was deleted or
+            // no group reads it any more.
             (self.ends).retain(|_, ends| ends.last().is_some_and(|last| at.since(last.0) < KEPT));
         }
         let ends = self.ends.entry(partition).or_default();
@@ -37,7 +40,8 @@ impl Arrivals {
         }
         ends.retain(|&(time, earlier)| earlier < end && at.since(time) < KEPT);
         ends.push((at, end));
-        // The second newest observation stays, because it is the bound for a group that keeps up.
+        // Always keep the second newest observation: it bounds the wait of a group that is keeping
+        // up.
         for middle in (1..ends.len().saturating_sub(2)).rev() {
             let (older, newer) = (ends[middle - 1].0, ends[middle + 1].0);
             if newer.since(older) <= MIN_GAP.max(at.since(newer) / 4) {

@@ -98,14 +98,15 @@ pub(super) struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Returns since when the first unread record has waited: since its timestamp, unless it is
-    /// known to have arrived later.
+    /// Returns when the first unread record began to wait: at its timestamp, or at `absent_at` if
+    /// that is later.
     pub fn waiting_since(self) -> Option<Timestamp> {
         (self.unread_since).map(|stamped| self.absent_at.map_or(stamped, |at| at.max(stamped)))
     }
 
-    /// Returns how many offsets from `next` on have been deleted. A consumer that has read
-    /// everything can still be one marker behind.
+    /// Returns how many offsets from `next` on have been deleted, if any. A single offset is
+    /// ignored if it may be a transaction marker, because a consumer that has read everything can
+    /// be one marker behind.
     pub fn deleted_from(self, next: Offset) -> Option<i64> {
         Some(self.start.0 - next.0).filter(|deleted| *deleted > i64::from(self.may_have_markers))
     }

@@ -13,11 +13,13 @@ use kuorum_metadata::rpc::internal::CoordinatorPage;
 use super::Survey;
 use super::report::Report;
 
-/// The most entries in each list, which keeps a report below the controllers' size limit.
+/// The most entries in each list of groups or partitions. This keeps a health report below the
+/// controllers' size limit.
 const MAX_LISTED: usize = 5_000;
 
 impl Survey {
-    /// Returns the share groups' partitions that need an operator, or whose state is unknown.
+    /// Returns the share groups' partitions that have a blocked key, a delivery or dead-letter
+    /// error or a full window of in-flight records, or whose state is unknown.
     pub fn share_problems(&self) -> CoordinatorPage<(String, GroupPartition)> {
         let is_fine = |share: &ShareProgress| {
             share.in_flight.is_some()

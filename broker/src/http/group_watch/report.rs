@@ -294,7 +294,8 @@ mod tests {
 
     #[test]
     fn offsets_that_were_deleted_unread_are_counted_unless_they_may_be_a_marker() {
-        // The committed offset, whether transactions are in use, and the count. The log starts at 90.
+        // Columns: the committed offset, whether transactions are in use, and the expected number
+        // of offsets deleted unread. The log starts at offset 90.
         for row @ (committed, may_have_markers, expected) in [
             (0, true, Some(90)),
             (89, false, Some(1)),
@@ -341,7 +342,8 @@ mod tests {
 
     #[test]
     fn a_record_waits_since_its_timestamp_or_its_arrival_whichever_is_later() {
-        // The timestamp's age, how long ago the record was still absent, and the expected wait.
+        // Columns, in milliseconds: the age of the record's timestamp, how long ago the record had
+        // not yet arrived, and the expected wait.
         for row @ (stamped_ms, absent_ms, expected) in [
             (7_200_000, None, 7_200_000),
             (7_200_000, Some(15_000), 15_000),

@@ -37,7 +37,8 @@ const STATE_TIMEOUT: Duration = Duration::from_millis(600);
 const TIMEOUT_PER_STATE: Duration = Duration::from_micros(200);
 /// How often leaders are told to load the share-partitions that have dead letters due.
 const LETTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a new group may take to get its state, which includes creating the state topic.
+/// How long a new share group may take to initialize its share state, including the time to create
+/// `__share_group_state`.
 const INITIALIZATION_TIME: Duration = Duration::from_secs(15);
 
 impl GroupWatch {
@@ -73,7 +74,8 @@ impl GroupWatch {
         self.share_reports_with(groups, false).await
     }
 
-    /// With `keys`, the leaders also read the keys of the blocked records.
+    /// Builds the reports of the share groups in `groups`. If `keys` is true, the partition leaders
+    /// also read the keys that failed records are blocking.
     async fn share_reports_with(
         &self,
         groups: &[(String, ShareGroup)],
@@ -150,7 +152,7 @@ impl GroupWatch {
         (reports.collect(), logs.silent)
     }
 
-    /// Notes since when each group has lacked its state in a topic.
+    /// Records when each share group was first seen without initialized share state for a topic.
     fn track_uninitialized(&self) {
         let (now, mut lacking) = (self.clock.now().monotonic, BTreeMap::new());
         self.coordinators.for_each_loaded(|shard| {
@@ -166,8 +168,8 @@ impl GroupWatch {
         *known = lacking;
     }
 
-    /// Returns the partitions in which a group has lacked its state for longer than a new group
-    /// needs to initialize.
+    /// Returns the partitions whose share state for `group` is still not initialized after
+    /// `INITIALIZATION_TIME`.
     fn overdue(&self, image: &MetadataImage, group: &str) -> Vec<GroupPartition> {
         let (now, known) = (self.clock.now().monotonic, self.uninitialized.lock());
         let topics = known
@@ -208,9 +210,9 @@ impl GroupWatch {
         share_settings(&self.config.share, &self.leaders.metadata.image(), group)
     }
 
-    /// Makes partition leaders load the share states stored on this broker that have failed records
-    /// with unwritten dead letters. Otherwise a leader that missed the failure would not write the
-    /// dead letter until a member fetches.
+    /// Finds the share-partitions coordinated by this broker whose failed records must still be
+    /// dead-lettered, and makes their partition leaders load them. Otherwise a leader that missed
+    /// the failure would not write to the dead-letter topic until a member fetches.
     pub(super) async fn resume_letters(&self) {
         loop {
             self.clock.sleep(LETTER_CHECK_INTERVAL).await;
@@ -230,7 +232,8 @@ impl GroupWatch {
     }
 }
 
-/// Returns the subscribed topics whose partitions cannot be assigned, because they lack a state.
+/// Returns the subscribed topics whose partitions cannot be assigned, because their share state is
+/// not initialized.
 fn uninitialized(group: &ShareGroup) -> Vec<TopicId> {
     let subscribed = group.subscriptions();
     let topics = group.state_topics();

@@ -85,7 +85,7 @@ impl Fixture {
         fixture
     }
 
-    /// Appends two records to `orders`, whose timestamps have this age.
+    /// Appends two records to `orders`, whose timestamps are `age_ms` old.
     async fn append_two(&self, age_ms: i64) {
         let services = &self.broker.services;
         let now = services.clock.now();

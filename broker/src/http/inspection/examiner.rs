@@ -149,7 +149,8 @@ impl Examiner {
         self.budget.worker_time = deadline.saturating_duration_since(Instant::now());
         self.decoder.release();
         self.matcher.release();
-        // Many partitions can wait for schemas at once, so only a batch of ordinary size is kept.
+        // Keep the decompressed batch only if it waits for a schema and fits into
+        // `MAX_PAUSED_BYTES`, because many partitions can wait for schemas at once.
         let waits = matches!(result, Err(Stop::Needs(_)));
         self.paused
             .take_if(|(_, payload, _)| !waits || payload.len() > MAX_PAUSED_BYTES);

@@ -13,7 +13,8 @@ use super::substring::Substring;
 pub(super) struct Matcher {
     pub times: RangeInclusive<Timestamp>,
     key: Option<Vec<u8>>,
-    /// What a decoded key may be: the text, the text as a JSON string, or the text as compact JSON.
+    /// The forms of the requested key that a record's decoded key may equal: the text as given, as
+    /// a JSON string, or as compact JSON.
     decoded_keys: Vec<Vec<u8>>,
     search: Option<Substring>,
     /// The binary encodings of the key and of the search text, if they parse as an int, a long or a

@@ -97,7 +97,8 @@ pub(super) enum Decoded<'a> {
         id: SchemaRef,
         schema: &'a Schema,
         payload: Payload<'a>,
-        /// Why the JSON is only a guess. Such JSON is searched, but not shown.
+        /// Why the decoded JSON may be wrong, if there is a reason. Doubtful JSON is searched, but
+        /// not shown.
         doubt: Option<&'static str>,
     },
     /// The data in the format that the user chose.
@@ -197,7 +198,8 @@ impl Decoder {
                 .ok()
                 .and_then(|registry| registry.cached(id))
             {
-                // A cached schema costs no request, so the limits do not apply to it.
+                // A cached schema costs no request, so the limits on registry lookups do not apply
+                // to it.
                 Some(Ok(schema)) => place.insert(Ok(schema)),
                 _ if may_fetch => return Err(MissingSchema { id, is_key }),
                 _ => return Ok(Decoded::Failed(TOO_MANY)),

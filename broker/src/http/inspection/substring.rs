@@ -7,18 +7,21 @@ use std::collections::BTreeSet;
 
 use memchr::memmem::Finder;
 
-/// How much is converted to lower case at a time. It fits in the processor's cache.
+/// How many bytes are converted to lower case at a time. A block of this size fits in the CPU
+/// cache.
 const BLOCK_BYTES: usize = 16 * 1024;
-/// How often text is unescaped. A string can hold JSON, whose strings can hold JSON again.
+/// The most times that text is unescaped. A string can hold JSON, whose strings can hold JSON
+/// again.
 const MAX_ESCAPE_LEVELS: usize = 3;
-/// The first bytes of the common letters that fold to ASCII: `ß`, and `İ` and `ı`.
+/// The first UTF-8 bytes of the common letters that case-fold to ASCII: 0xc3 for `ß`, and 0xc4 for
+/// `İ` and `ı`.
 const SHARP_S_LEAD: u8 = 0xc3;
 const TURKISH_I_LEAD: u8 = 0xc4;
 
 pub(super) struct Substring {
     stored: Finder<'static>,
     ignores_case: bool,
-    /// `None` in a search for exact bytes.
+    /// The case-folded search text, or `None` in a search for exact bytes.
     text: Option<Text>,
     buffers: [Vec<u8>; 2],
 }
@@ -50,7 +53,8 @@ impl Substring {
         }
     }
 
-    /// A quick test that is true if any part of `bytes` has the text.
+    /// A quick test of whether `bytes` may contain the search text. It can give false positives,
+    /// but no false negatives.
     pub(super) fn may_be_in(&mut self, bytes: &[u8]) -> bool {
         self.text
             .as_ref()
@@ -135,7 +139,8 @@ impl Text {
         self.needs_folding
             || memchr::memchr3_iter(b'\\', SHARP_S_LEAD, TURKISH_I_LEAD, bytes).any(
                 |at| match bytes[at..] {
-                    // An escaped backslash may begin an escape of the next level.
+                    // An escaped backslash may begin another escape, if a JSON string contains JSON
+                    // itself.
                     [b'\\', ..] => escape_at(&bytes[at..])
                         .is_some_and(|(letter, _)| letter == '\\' || is_wanted(letter)),
                     [SHARP_S_LEAD, 0x9f, ..] => is_wanted('ß'),
@@ -146,7 +151,8 @@ impl Text {
     }
 }
 
-/// Upper case first, so that `ß` and `ss`, or the two forms of sigma, become the same.
+/// Folds a letter's case. Converts to upper case first, so that `ß` equals `ss` and the two forms
+/// of sigma are equal.
 fn fold_letter(letter: char) -> impl Iterator<Item = char> {
     let letter = match letter {
         'İ' => 'i',
@@ -156,8 +162,8 @@ fn fold_letter(letter: char) -> impl Iterator<Item = char> {
     letter.to_uppercase().flat_map(char::to_lowercase)
 }
 
-/// Folds the case of the text in `bytes`, and perhaps drops the spaces around the colon after a
-/// JSON member's name.
+/// Writes the case-folded text of `bytes` to `folded`. If `compacts_members` is true, drops the
+/// spaces around the colon after a JSON member's name.
 fn fold(bytes: &[u8], compacts_members: bool, folded: &mut Vec<u8>) {
     folded.clear();
     for chunk in bytes.utf8_chunks() {

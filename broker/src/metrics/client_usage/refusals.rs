@@ -1,7 +1,8 @@
-//! Distinguishes a client that is refused from a client that meets the ordinary errors of a
-//! failover or a rebalance, and keeps its latest refusals.
+//! Tells errors that lock a client out ("refusals") from the ordinary errors of a failover or a
+//! rebalance, and keeps each client's latest refusals.
 //!
-//! Invariant: an error that clients recover from by themselves counts only if it keeps coming.
+//! Invariant: an error that clients normally recover from by themselves counts as a refusal only if
+//! it keeps recurring.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -13,18 +14,19 @@ use kuorum_transport::Instant;
 
 use super::Failure;
 
-/// How long a refusal is reported.
+/// How long a client's refused request is reported after its last occurrence.
 const KEPT: Duration = Duration::from_secs(15 * 60);
-/// How long retries must fail before they count as refused. A failover is over sooner.
+/// How long retries must fail before the client counts as refused. A failover is over sooner.
 const LASTING: Duration = Duration::from_secs(15);
-/// A longer pause between two errors means that a retry has succeeded. By default, clients wait at
-/// most a second between retries.
+/// If two errors are further apart than this, assume that a retry has succeeded. By default,
+/// clients wait at most a second between retries.
 const MAX_RETRY_GAP: Duration = Duration::from_secs(5);
 
 /// What an error means for the client that gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
-    /// The client finds the new leader, joins its group again, or expects this answer.
+    /// The error is part of normal operation: the client finds the new leader, rejoins its group,
+    /// or expects this answer.
     Ordinary,
     /// A retry normally succeeds, but the cause can last, as a full disk does.
     RefusalIfLasting,
@@ -41,7 +43,8 @@ impl Severity {
                 | E::KafkaStorageError
                 | E::UnknownTopicOrPartition
                 | E::UnknownTopicId
-                // Producers recover from these by sending again, or with a new epoch.
+                // Producers recover from the errors in this list by sending the batch again, or
+                // with a new epoch.
                 | E::OutOfOrderSequenceNumber
                 | E::DuplicateSequenceNumber
                 | E::UnknownProducerId
@@ -71,7 +74,7 @@ impl Severity {
     }
 }
 
-/// The refused requests of one API, error and topic.
+/// The refused requests that have the same API, error and topic.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {
     pub last: Failure,
@@ -82,7 +85,7 @@ pub(super) struct Refusal {
 /// The refusals of one connection or several.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Refusals {
-    /// The latest first.
+    /// The refusals, with the most recent first.
     kept: Vec<Refusal>,
     /// The first and the last time in the current series of [`Severity::RefusalIfLasting`] errors.
     retries: Option<(Instant, Instant)>,
@@ -117,7 +120,7 @@ impl Refusals {
             .filter(move |refusal| now - refusal.last.at < KEPT)
     }
 
-    /// Returns for how long retries have failed.
+    /// Records a failed retry, and returns for how long the client's retries have been failing.
     fn retry_failed(&mut self, now: Instant) -> Duration {
         let series = self
             .retries
@@ -212,7 +215,8 @@ mod tests {
         use ErrorCode::{MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower};
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        // The seconds of the errors, the second of the report, and its first second and count.
+        // Columns: the error, the seconds at which it occurs, the second of the report, and the
+        // expected start and count of the reported refusal.
         let rows: [(ErrorCode, &[u64], u64, _); 8] = [
             (MessageTooLarge, &[0], 899, Some((0, 1))),
             (MessageTooLarge, &[0], 900, None),

@@ -26,8 +26,9 @@ pub(super) async fn run(archive: Arc<Archive>) {
     loop {
         let requested = archive.replicas.start_requested();
         let _ = timeout(archive.scan_interval(), requested).await;
-        // Read the time before confirming the metadata. If the process is paused after the
-        // confirmation, no more data then expires under settings that may be outdated.
+        // Read the time before confirming that the metadata is current. If the process is paused
+        // after the confirmation, retention then uses the earlier time, and deletes nothing extra
+        // under settings that may have changed.
         let now = archive.clock.earliest_now();
         let expires =
             retention_at <= Instant::now() && freshness.confirm("retention of tiered topics").await;
@@ -112,8 +113,9 @@ impl Archive {
             code,
             ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownTopicId
         ) {
-            // The refusal can arrive before the election or deletion that caused it. Wait for that
-            // metadata change, so that callers can tell an ended leader epoch from a failure.
+            // The controllers' refusal can arrive before this broker learns of the election or
+            // topic deletion that caused it. Wait for that metadata change, so that callers can
+            // tell an ended leader epoch from a failure.
             let has_ended = |image: &MetadataImage| epoch_has_ended(image, change);
             self.metadata.wait_until(has_ended, left).await;
         }

@@ -25,8 +25,8 @@ pub(crate) async fn read(
     Ok(batches)
 }
 
-/// Like [`read`], but only the first batch may exceed `max_bytes`. Also returns the log's bytes
-/// from `from` on.
+/// Like [`read`], but only the first batch may exceed `max_bytes`. Also returns how many bytes of
+/// the log remain from this read on.
 pub(super) async fn read_up_to(
     hosted: &Arc<Hosted>,
     from: Offset,

@@ -54,7 +54,8 @@ pub struct Archive {
     store: Store,
     confirmed: AtomicBool,
     problems: Mutex<BTreeMap<(Key, &'static str), Problem>>,
-    /// The percentage of offsets that each running refill has downloaded.
+    /// For each restored partition that is downloading its older records from the archive, the
+    /// percentage of offsets downloaded.
     refills: Mutex<BTreeMap<Key, u8>>,
 }
 
@@ -150,7 +151,8 @@ impl Archive {
         problems.values().cloned().collect()
     }
 
-    /// Returns the running refills, each with the percentage downloaded.
+    /// Returns the restored partitions that are downloading their older records from the archive,
+    /// each with the percentage downloaded.
     pub fn refills(&self) -> Vec<(TopicId, PartitionIndex, u8)> {
         let refills = self.refills.lock();
         Vec::from_iter(

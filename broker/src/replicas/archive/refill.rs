@@ -1,4 +1,5 @@
-//! Downloads the older records of restored partitions, so that they no longer need the archive.
+//! Downloads the older records of restored partitions, so that those partitions no longer need the
+//! archive. Such a download is called a refill.
 //!
 //! Invariant: a download is kept outside its partition's directory until it is whole, and resumes
 //! after a restart. If it lacks space or meets a disk error, it is removed and nothing else fails.
@@ -25,7 +26,7 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
 use space::Demand;
 
-/// The subdirectory of a log directory that holds the unfinished downloads.
+/// The subdirectory of a log directory that holds the unfinished downloads from the archive.
 const DIRECTORY: &str = "refill";
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -62,7 +63,8 @@ async fn refill(
     };
     let refilled = Box::pin(download.refill(&parent)).await;
     archive.refills.lock().remove(&hosted.key());
-    // A download is kept only where a later attempt is likely to continue it.
+    // Delete the downloaded files after success or a disk error. Otherwise keep them, so that a
+    // later attempt can continue the download.
     if matches!(refilled, Ok(true) | Err(Failure::Disk(_))) {
         let name = name(hosted.key());
         let remove = move || match parent.subdirectory(&name).exists()? {
@@ -101,7 +103,8 @@ struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Downloads the records and gives them to the log. Returns `false` if they are no longer wanted.
+    /// Downloads the partition's older records from the archive and adds them to its log. Returns
+    /// `false` if the records are no longer wanted.
     async fn refill(&self, parent: &AnyDir) -> Result<bool, Failure> {
         self.check_room(parent.clone()).await?;
         let Some(mut prefix) = self.run(parent.clone()).await? else {
@@ -119,7 +122,8 @@ impl Download<'_> {
         }
     }
 
-    /// Checks that the disk has room for this refill beside the others that are due on it.
+    /// Checks that the disk has room for this download from the archive, given the other downloads
+    /// that are due on the same disk.
     async fn check_room(&self, parent: AnyDir) -> Result<(), Failure> {
         let own = (self.plan.estimated_bytes(), self.hosted.key());
         let others = run_blocking(|| self.other_refills());
@@ -147,7 +151,8 @@ impl Download<'_> {
         self.hosted.disk_threads().run(check).await
     }
 
-    /// Returns the estimated size of each other refill that is due on the same disk.
+    /// Returns the estimated size of each other download from the archive that is due on the same
+    /// disk.
     fn other_refills(&self) -> Vec<(u64, Key)> {
         let (own, mut others) = (self.hosted, self.archive.replicas.all());
         others.retain(|other| other.directory == own.directory && other.key() != own.key());
@@ -156,7 +161,8 @@ impl Download<'_> {
         sizes.flatten().collect()
     }
 
-    /// Returns `None` if the records are no longer wanted.
+    /// Downloads the partition's older records from the archive into `parent`. Returns `None` if
+    /// the records are no longer wanted.
     async fn run(&self, parent: AnyDir) -> Result<Option<Prefix<AnyDir>>, Failure> {
         let (store, until) = (self.archive.store(), self.plan.offsets.end);
         let lacks = |offset| format!("the archive has no chunk with offset {offset}");
@@ -218,7 +224,8 @@ impl Download<'_> {
     }
 }
 
-/// Returns the size of the downloads in `parent`, which may grow or be removed meanwhile.
+/// Returns the total size of the unfinished downloads in `parent`. Their files may grow or be
+/// removed during the call.
 fn downloaded_bytes(parent: &AnyDir) -> io::Result<u64> {
     let mut bytes = 0;
     for download in parent.list()? {
@@ -230,7 +237,7 @@ fn downloaded_bytes(parent: &AnyDir) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Removes the downloads of partitions that were deleted or moved meanwhile.
+/// Periodically removes the unfinished archive downloads of partitions that were deleted or moved.
 async fn remove_abandoned(archive: &Arc<Archive>) {
     loop {
         archive.clock.sleep(CLEANUP_INTERVAL).await;

@@ -22,8 +22,8 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
 
 const MAX_UPLOAD_TIME: Duration = Duration::from_secs(59 * 60);
-/// An upload stops pausing for producers' writes after this long, because it may hold up compaction
-/// and must end in time.
+/// An upload to the archive yields the disk to producers' writes for at most this long. It then
+/// runs at full speed, because it may be delaying compaction and must finish in time.
 const MAX_PACED_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(archive: Arc<Archive>) {
@@ -313,8 +313,8 @@ impl Job<'_> {
         Ok(aborted)
     }
 
-    /// Pauses in favour of producers' writes after reading `bytes` of the `remaining` ones, unless
-    /// the upload is urgent.
+    /// Pauses the upload, unless it is urgent, to leave the disk to producers' writes. `bytes` were
+    /// just read, out of the `remaining` bytes to upload.
     async fn pace(&self, bytes: usize, remaining: u64) {
         let (hosted, clock) = (self.hosted, &self.archive.clock);
         let now = clock.now().monotonic;

@@ -64,7 +64,7 @@ impl<'a> Pacer<'a> {
         }
     }
 
-    /// Paces the work that follows by the disk of `replica`.
+    /// Makes the cleaner's next pauses depend on the load of the disk that stores `replica`.
     pub(super) fn begin_log(&mut self, replica: &Arc<Hosted>) {
         self.replica = Some(Arc::clone(replica));
     }

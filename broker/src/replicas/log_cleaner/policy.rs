@@ -1,6 +1,7 @@
 //! Decides how fast the log cleaner works. Does no I/O and reads no clock.
 //!
-//! The cleaner pauses with all other background work on a disk, unless it is behind.
+//! The cleaner pauses whenever the other background work on its disk does, unless compaction has
+//! fallen behind.
 
 use std::time::Duration;
 
@@ -78,8 +79,9 @@ pub(super) enum Pause {
 }
 
 impl Step {
-    /// Returns the pause that is due after this work, if any. `yielding` is the pause of the disk's
-    /// background work. The rate limit always applies.
+    /// Returns the pause that is due after this step of compaction, if any. `yielding` is how long
+    /// background work on the disk must wait for producers' writes. The limit of `bytes_per_second`
+    /// always applies.
     pub(super) fn pause(self, yielding: Option<Duration>, bytes_per_second: f64) -> Option<Pause> {
         let allowed = Duration::try_from_secs_f64(self.bytes as f64 / bytes_per_second);
         let ahead = allowed.unwrap_or_default().saturating_sub(self.took);
@@ -132,7 +134,8 @@ mod tests {
     fn a_pause_follows_the_work_and_keeps_the_rate_limit() {
         let micros = Duration::from_micros;
         let (yielding, throttled) = (|n| Some(Pause::Yield(micros(n))), |n| Some(Pause::Throttle(micros(n))));
-        // Columns: whether the disk pauses, the microseconds and bytes of the step, the limit, the pause.
+        // Columns: the case, whether background work on the disk must pause, the step's
+        // microseconds and bytes, the rate limit in bytes per second, and the expected pause.
         let rows = [
             ("full speed",             false, 900_000, 1_000, f64::MAX, None),
             ("a step is under way",    true,  299,     1_000, f64::MAX, None),

@@ -7,7 +7,7 @@ use kuorum_storage::{Pace, SpaceGauge, SpaceLevel};
 
 /// More than compaction writes between two calls of [`Pace::advance`].
 const MARGIN_BYTES: u64 = 2 * 1024 * 1024;
-/// Segments are not split into smaller parts than this.
+/// The smallest size into which segments are split for compaction on a full disk.
 const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
 /// How long the space of a replaced segment may take to be freed and measured.
 const FREED_WITHIN: Duration = Duration::from_secs(10);
@@ -23,8 +23,9 @@ pub(super) struct Allowance<'a> {
 }
 
 impl<'a> Allowance<'a> {
-    /// On a disk that is already full, compaction may use the reserve, because it frees space. Half
-    /// of what is left stays for the internal topics.
+    /// Works out how much space compaction may use. On a disk that is already full, compaction may
+    /// use the reserved space, because it frees space in the end. It leaves half of the remaining
+    /// space for the internal topics.
     pub(super) fn new(space: &'a SpaceGauge) -> Self {
         let level = space.level().clamp(SpaceLevel::Low, SpaceLevel::Full);
         let bytes = space.room().saturating_sub(MARGIN_BYTES) / 2;
@@ -45,7 +46,8 @@ impl<'a> Allowance<'a> {
         }
     }
 
-    /// Blocks until the next segment fits, after the previous one was installed.
+    /// Blocks until the disk has room for the next compacted segment, or `FREED_WITHIN` has passed.
+    /// The segment that was just replaced may take a while to be freed.
     pub(super) fn wait_for_room(self, mut pace: impl Pace) -> io::Result<()> {
         let needed = self.segment_bytes.map_or(0, |bytes| bytes + MARGIN_BYTES);
         for _ in 0..FREED_WITHIN.as_millis() / FREED_POLL.as_millis() {

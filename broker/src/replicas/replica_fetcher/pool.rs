@@ -1,5 +1,5 @@
-//! Runs up to `num.replica.fetchers` fetchers for each leader and [`FetchClass`], and divides the
-//! replicas among them.
+//! Runs up to `num.replica.fetchers` fetchers for each leader and [`FetchClass`] (small or bulk
+//! fetches), and divides the replicas among them.
 //!
 //! Invariant: a replica belongs to one fetcher. It moves when its leader or the number of fetchers
 //! changes, and between two of its fetches when its class changes.
@@ -88,7 +88,7 @@ struct State {
     last_sessions: HashMap<(BrokerId, usize), i32>,
 }
 
-/// How many fetchers of each class may run for one leader.
+/// How many fetchers may run for one leader, for small fetches and for bulk fetches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     small: usize,
@@ -140,8 +140,8 @@ impl State {
 }
 
 impl Fetchers {
-    /// Starts with no fetchers. They connect with `dialer` and run under the supervisor on the
-    /// given runtime, until `stop` is cancelled.
+    /// Creates an empty pool. Its fetchers will connect with `dialer` and run under the supervisor
+    /// on the given runtime, until `stop` is cancelled.
     pub fn new(
         clock: Clock,
         membership: Arc<Membership>,
@@ -220,7 +220,8 @@ impl Fetchers {
         self.assign(&mut self.state.write(), hosted, leader, epoch);
     }
 
-    /// Moves replicas whose class has changed to a fetcher of that class.
+    /// Moves each replica in `keys` to a fetcher of the `FetchClass` (small or bulk) that it now
+    /// needs.
     pub(super) fn reassign(self: &Arc<Self>, keys: impl Iterator<Item = Key>) {
         let state = &mut *self.state.write();
         for key in keys {
@@ -291,7 +292,8 @@ impl Fetchers {
         });
         if fetcher.replicas == 0 {
             *fetcher.shared.class.lock() = (state.per_leader.bulk > 0).then_some(class);
-            // The leader may have closed an unused connection, which does not make it unreachable.
+            // Forget the idle fetcher's last connection. The leader may have closed it as unused,
+            // which does not make the leader unreachable.
             fetcher.shared.reachability.lock().last = None;
         }
         fetcher.replicas += 1;

@@ -1,4 +1,5 @@
-//! What a fetcher's connections show about its link to the leader.
+//! Judges from a replica fetcher's connections whether its leader is reachable, and whether the
+//! link to the leader is saturated.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use super::LANES;
 /// limited because the leader may be healthy and unreachable only from this broker.
 pub(super) const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long a link counts as saturated after the last sign of it. This is long enough to cover the
-/// gap that a flush and a retry cause.
+/// How long a link counts as saturated after the last full or slow Fetch response. This is long
+/// enough to cover the gap that a flush and a retry cause.
 const SATURATION_WINDOW: Duration = Duration::from_secs(10);
 
 /// A leader's reachability, judged by connection failures. Slow responses do not count, because a
@@ -28,7 +29,7 @@ pub(super) struct Reachability {
     lost: Option<Instant>,
     /// The time at which the last full or slow response arrived.
     pub(super) saturated: Option<Instant>,
-    /// The Fetch request in flight on each lane.
+    /// The Fetch request in flight on each of the fetcher's connections ("lanes").
     pub(super) in_flight: [Option<InFlight>; LANES],
 }
 
@@ -110,7 +111,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_response_that_keeps_arriving_shows_a_working_and_saturated_link() {
-        // The seconds in which a part of a large response arrives (x), and the results at the end.
+        // Columns: one character per second, where `x` means that part of a large response arrives;
+        // then whether the leader counts as responding at the end, and whether the link counts as
+        // saturated.
         for row @ (seconds, is_heard, is_saturated) in [
             (".....", false, false),
             ("x....", false, false),
@@ -127,7 +130,7 @@ mod tests {
             for second in seconds.chars() {
                 sleep(Duration::from_millis(500)).await;
                 if second == 'x' {
-                    // The first part is the length of the response.
+                    // The first bytes that the leader sends are the response's length prefix.
                     far.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
                 }
                 sleep(Duration::from_millis(500)).await;

@@ -64,7 +64,8 @@ impl ResponseHandler {
         }
         let appends = size_of_records(&data) > 0 && !ticket.compares;
         if appends && hosted.space().level() == SpaceLevel::Exhausted {
-            // A failed write would take the directory offline until a restart. Fetch again later.
+            // The disk has no space left, and a failed write would take the log directory offline
+            // until a restart. So drop the records and fetch them again later.
             self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
             return None;
         }
@@ -137,7 +138,8 @@ pub(super) fn failure(code: i16, leader_log_start: Option<Offset>) -> FetchFailu
     }
 }
 
-/// Returns `None` for a follower in the ISR, and for leaders up to 0.4.0.
+/// Returns what the leader's response says about this follower's catch-up. Returns `None` for a
+/// follower in the ISR, and if the leader runs release 0.4.0 or older.
 fn catch_up(data: &PartitionData) -> Option<CatchUp> {
     (data.remaining_bytes > 0).then(|| CatchUp {
         remaining_bytes: data.remaining_bytes.unsigned_abs(),

@@ -160,7 +160,8 @@ async fn a_copy_changes_to_a_bulk_fetcher_and_pauses_as_its_leader_asks() {
     let broker = TestBroker::with(&[topic]).await;
     let mut fetcher = fetcher(&broker, 3);
     let asked = due_requests(&mut fetcher).await.fetches;
-    // An in-sync replica, a paced copy and an urgent one.
+    // The partitions are an in-sync replica, a catching-up replica that the leader slows down, and
+    // a catching-up replica that may fetch at full speed.
     let parts = [(0, 0, 0), (1, 1 << 30, 50), (2, 1 << 30, 0)];
     let parts = parts.map(
         |(partition_index, remaining_bytes, copy_share)| PartitionData {
@@ -228,8 +229,8 @@ async fn the_partition_that_has_waited_longest_for_records_is_listed_first() {
     }
 }
 
-/// If a new session asked for such records again, a saturated link would carry them twice, which
-/// would halve its throughput.
+/// If a new session asked for records that are still arriving, a saturated link would carry them
+/// twice, which would halve its throughput.
 #[tokio::test(start_paused = true)]
 async fn records_that_are_still_arriving_are_not_requested_again() {
     let topic = Topic {

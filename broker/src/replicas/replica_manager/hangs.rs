@@ -1,7 +1,8 @@
-//! Reports how the disks respond, and carries out the controller's verdicts on hung ones.
+//! Reports how promptly each disk completes syncs, and carries out the controller's decision on
+//! whether a hung disk's log directory stays in use.
 //!
 //! Invariant: a replica that is still in the ISR keeps being served on a hung disk, unless its
-//! directory goes offline or an operation blocks the replica's lock.
+//! directory goes offline or a hung operation holds the replica's lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use tracing::{error, info};
 use super::ReplicaManager;
 use crate::replicas::disk_watch::{DiskWatch, Usage};
 
-/// The state of all log directories of one broker.
+/// Tracks which of this broker's log directories are on a hung disk.
 pub(super) struct Hangs {
     replicas: Arc<ReplicaManager>,
     disks: BTreeMap<DirectoryId, Disk>,
-    /// Whether some leader may still count a follower as hung.
+    /// Whether a partition that this broker leads may still have a follower marked as having a hung
+    /// disk.
     has_hung_followers: bool,
 }
 
@@ -65,7 +67,8 @@ impl Hangs {
                 continue;
             }
             statuses.insert(*directory, disk.watch.status());
-            // A hung disk may get no other I/O that would show its recovery.
+            // Probe a hung disk with a sync, because it may get no other I/O that would show its
+            // recovery.
             if (hangs || is_asked)
                 && disk.watch.needs_probe()
                 && disk.probe.as_ref().is_none_or(JoinHandle::is_finished)
@@ -83,7 +86,8 @@ impl Hangs {
         }
     }
 
-    /// Brings the directories and their replicas in line with the latest checks and `orders`.
+    /// Brings the directories and their replicas in line with the latest disk checks and with the
+    /// controller's `orders`.
     pub(super) async fn apply(&mut self, orders: Option<&DiskOrders>) {
         let image = self.replicas.image();
         let registration = image.broker(self.replicas.hosts.me);
@@ -112,8 +116,9 @@ impl Hangs {
         }
     }
 
-    /// Tells each leader of its hung followers, and marks the replicas that are served despite a
-    /// hung disk. Returns whether a locked replica was missed.
+    /// Tells each partition led here which of its followers have a hung disk, and marks the
+    /// replicas that are served despite a hung disk. Returns whether any replica was skipped
+    /// because its lock was busy.
     async fn update_replicas(&self, orders: &DiskOrders) -> bool {
         let (hosts, image) = (&self.replicas.hosts, self.replicas.image());
         let mut missed_some = false;
@@ -185,8 +190,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_hung_disk_serves_its_members_of_the_isr_unless_it_is_dispensable() {
-        // The verdict, whether the replicas inside and outside the ISR are served, and whether the
-        // directory is reported as offline.
+        // Columns: the controller's verdict on the hung disk, whether the replicas inside and
+        // outside the ISR are served, and whether the directory is reported as offline.
         for row @ (verdict, served, is_offline) in [
             (Some(HangVerdict::Shared), [true, true], false),
             (None, [true, false], false),

@@ -33,7 +33,7 @@ impl ReplicaManager {
     /// directory. POLICY_VIOLATION if the request cannot be stored. INVALID_REQUEST, with a
     /// logged warning, if the replica is in another directory and cannot be moved.
     pub async fn place(self: &Arc<Self>, requests: Vec<DirRequest>) -> Vec<Result<(), ErrorCode>> {
-        // No replica may be created or deleted meanwhile.
+        // Take the `applying` lock, so that no replica is created or deleted during the placement.
         let _applying = self.applying.lock().await;
         let this = Arc::clone(self);
         let placed = tokio::task::spawn_blocking(move || {

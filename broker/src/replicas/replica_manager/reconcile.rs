@@ -1,7 +1,7 @@
 //! Applies metadata changes to the replicas, with one worker for each log directory.
 //!
 //! Invariant: a directory gets one change at a time, in order. No change waits for a disk that is
-//! known to hang. Such a directory gets the whole image once its disk responds.
+//! known to hang. Such a directory gets the whole metadata image once its disk responds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use super::ReplicaManager;
 use crate::replicas::disk_threads::{blocking, joined};
 use kuorum_partition::replica_set::Opened;
 
-/// The workers that were left waiting for a hung disk.
+/// For each log directory, the task that is still applying a metadata change because its disk hung.
 pub(super) type Applying = HashMap<DirectoryId, JoinHandle<()>>;
 
-/// An image, and what has changed since the previous one. Without a delta, anything may have.
+/// A metadata image, and what has changed since the previous image. If the delta is `None`,
+/// anything may have changed.
 type Change = Arc<(Arc<MetadataImage>, Option<MetadataDelta>)>;
 
 impl ReplicaManager {
@@ -36,11 +37,12 @@ impl ReplicaManager {
         self.reconcile(&mut applying, delta).await;
     }
 
-    /// Applies the newest image again, to the parts that `delta` lists, or to everything without a
-    /// delta.
+    /// Applies the newest metadata image again, to the parts that `delta` lists, or to everything
+    /// without a delta.
     pub(super) async fn apply_again(self: &Arc<Self>, delta: Option<MetadataDelta>) {
         let mut applying = self.applying.lock().await;
-        // The initial image is empty, so every log would be mistaken for an unknown one.
+        // Do nothing during startup. The initial metadata image is empty, so every log would seem
+        // to belong to an unknown partition.
         if self.log_dirs().is_settled() {
             self.reconcile(&mut applying, delta).await;
         }
@@ -97,8 +99,8 @@ impl ReplicaManager {
         self.set.prepare(image, delta);
     }
 
-    /// Applies a change in one log directory, after its `earlier` worker has finished. Returns the
-    /// worker that still waits for the disk, if one does.
+    /// Applies a metadata change in one log directory, after the directory's `earlier` task has
+    /// finished. If the disk hangs, returns the task that is still waiting for it.
     async fn apply_in(
         self: &Arc<Self>,
         directory: DirectoryId,
@@ -122,8 +124,8 @@ impl ReplicaManager {
             return None;
         }
         self.behind.lock().insert(directory);
-        // The controllers must learn that these replicas have not been created. Otherwise one of
-        // them could be left as its partition's leader.
+        // The controllers must learn that the new replicas placed in this hung directory have not
+        // been created. Otherwise one of them could be left as its partition's leader.
         for (topic_id, index) in self.set.placed_in(directory) {
             let partition = change.0.partition(topic_id, index);
             if partition.is_some_and(|it| it.directory(self.hosts.me) != Some(DirectoryId::LOST)) {

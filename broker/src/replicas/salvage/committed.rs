@@ -1,7 +1,8 @@
-//! Remembers the truncations of acknowledged records that no unclean election explains, for health.
+//! Remembers, for the health report, the truncations of acknowledged records that no unclean
+//! election explains.
 //!
-//! A truncation is reported for as long as its salvaged item exists. If its records could not all be
-//! salvaged, it is reported until the broker restarts.
+//! A truncation is reported for as long as the saved copy of its records exists. If the records
+//! could not all be saved, it is reported until the broker restarts.
 
 use kuorum_metadata::rpc::internal::CommittedTruncation;
 use kuorum_partition::{LACKS_COMMITTED, REPLACED_BY_MIRROR, Truncation};
@@ -62,7 +63,8 @@ impl Salvage {
         self.unsaved.lock().insert(key, truncation);
     }
 
-    /// Returns the truncations of one kind, beginning with those whose records were not salvaged.
+    /// Returns the truncations of the kind `loss`, beginning with those whose records could not be
+    /// saved.
     pub fn truncations(&self, loss: Loss) -> Vec<CommittedTruncation> {
         let mut found: Vec<_> = (self.unsaved.lock().iter())
             .filter(|((kind, ..), _)| *kind == loss)

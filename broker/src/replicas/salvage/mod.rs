@@ -96,7 +96,8 @@ pub struct Salvage {
     /// The on-disk cache of summaries of the saved records, opened on first use. The lock is held
     /// throughout a scan of the salvage directories.
     catalogue: Mutex<Option<Catalogue>>,
-    /// Each partition's last truncation of each kind whose records were not all salvaged.
+    /// For each partition and kind of `Loss`, the last truncation whose records could not all be
+    /// saved.
     unsaved: Mutex<BTreeMap<(Loss, TopicId, PartitionIndex), CommittedTruncation>>,
     wake: Notify,
     /// Limits how many requests read saved records from disk at the same time.
@@ -190,7 +191,8 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
-    /// Makes [`Self::run`] compare the index with the files.
+    /// Makes [`Self::run`] compare the in-memory index of saved truncated records with the files on
+    /// disk.
     pub fn request_scan(&self) {
         self.wake.notify_one();
     }

@@ -183,7 +183,7 @@ async fn a_client_that_is_too_old_or_does_not_log_in_is_listed_as_refused() {
         found.sort();
         found
     }
-    // A header with the correlation id 7, and no body.
+    // Builds a request that has a header with correlation id 7, and no body.
     let request = |api: ApiKey, version: u8, client_id: &str| {
         let header = [
             0,
@@ -319,7 +319,7 @@ async fn a_refusal_tells_whether_this_brokers_settings_may_be_the_cause() {
     assert_eq!(recent.users, [recent.refusals[0].client]);
 }
 
-/// The controllers probe advertised addresses in this way.
+/// The controllers probe advertised addresses with an ApiVersions request of an unknown version.
 #[tokio::test]
 async fn api_versions_in_an_unknown_version_is_neither_a_client_nor_a_login() {
     let broker = broker(SASL).await;

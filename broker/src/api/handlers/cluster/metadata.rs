@@ -163,8 +163,8 @@ fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataRespons
 }
 
 /// Waits until the unreachable leaders of the requested partitions are replaced or reachable again,
-/// or `lost` stops listing them, as it does after a second. Given a dead leader, librdkafka would
-/// ask again only a second later.
+/// or have been listed by `lost` for a second. If the response named a dead leader, librdkafka
+/// would request metadata again only a second later.
 #[cfg_attr(feature = "mutations", without(MetadataHidesLostLeader => ()))]
 pub(super) async fn wait_for_new_leaders(
     metadata: &MetadataCache,
@@ -227,8 +227,8 @@ pub(super) struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Names the leader even if it is unreachable. librdkafka caches "no leader", and for a topic
-    /// that it neither reads nor writes, it then fails every offset query for minutes without
+    /// Returns the leader's id even if it is unreachable. librdkafka caches "no leader", and for a
+    /// topic that it neither reads nor writes, it then fails every offset query for minutes without
     /// asking again.
     #[cfg_attr(feature = "mutations", without(
         MetadataHidesLostLeader if self.who.lost.contains(&BrokerId(partition.leader)) => BrokerId::NONE.0

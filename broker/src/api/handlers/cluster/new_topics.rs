@@ -87,7 +87,8 @@ mod tests {
     async fn only_a_request_for_the_new_topic_waits_for_its_logs() {
         const DENY_ALL: &str =
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        // Settings, the requested topic, seconds to create the logs, the result and its delay.
+        // Columns: the broker's settings, the requested topic, the seconds needed to create the
+        // logs, the expected error, and the expected delay in seconds.
         let cases = [
             ("", "new", 2, ErrorCode::None, 2),
             ("", "new", 60, ErrorCode::UnknownTopicOrPartition, 5),

@@ -288,7 +288,7 @@ mod of_metadata {
         let (waited_for_word, ()) = tokio::join!(waited(&query), elected);
         assert_eq!(waited_for_word, 90);
 
-        // The leader becomes reachable again, or has been unreachable for too long.
+        // The wait also ends when the leader is no longer listed as unreachable.
         metadata.publish(Arc::new(image()), 7);
         let is_found = async {
             tokio::time::advance(Duration::from_millis(40)).await;

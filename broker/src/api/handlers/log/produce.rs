@@ -98,7 +98,8 @@ pub async fn produce(
         drop(turn);
     }
     if outcome.held_until().is_some() {
-        // Boxed, so that this rare wait does not enlarge every request's future.
+        // Batches rarely wait for a possible change of leader. The future is boxed so that it does
+        // not enlarge the future of every request.
         Box::pin(outcome.append_held(cx, options)).await;
     }
     let times = WriteTimes {
@@ -169,8 +170,9 @@ enum State {
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
-    /// A duplicate in the open transaction. It waits for replication, and for the controllers to
-    /// confirm that this broker still leads: a deposed leader may lack the transaction's marker.
+    /// The batch repeats one that is in the producer's open transaction. The response waits for
+    /// replication, and for the controllers to confirm that this broker still leads: a deposed
+    /// leader may lack the transaction's marker.
     Repeated(Appended, [Parked; 2]),
     /// The batch was appended with `acks=1`. The response waits for the flush that makes the batch
     /// visible to consumers, but not beyond the given deadline.

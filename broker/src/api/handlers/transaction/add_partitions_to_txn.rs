@@ -67,7 +67,8 @@ pub async fn add_partitions_to_txn(
     response
 }
 
-/// Handles one transaction of a request. `is_leader` says that a partition's leader has sent it.
+/// Handles one transaction of a request. `is_leader` is true if a partition leader, not a client,
+/// sent the request.
 async fn decide(cx: &Context, asked: &AddPartitionsToTxnTransaction, is_leader: bool) -> Verdicts {
     let partitions = partitions_of(&asked.topics);
     let transaction = match cx.transaction(Operation::Write, &asked.transactional_id) {
@@ -116,7 +117,8 @@ fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
 fn refused(cx: &Context, partitions: &Partitions, is_leader: bool) -> Option<Verdicts> {
     let image = cx.metadata.image();
     let check = |topic: &str, index: PartitionIndex| {
-        // A client adds a group's partition with AddOffsetsToTxn, which needs Read on the group.
+        // Clients may not add internal topics here. They add a group's `__consumer_offsets`
+        // partition with AddOffsetsToTxn, which needs Read permission on the group.
         if is_internal_topic(topic) && !is_leader {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }

@@ -54,11 +54,12 @@ async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Prod
     }
 }
 
-/// Returns the error for a commit that finds no open transaction, usually because it has timed out.
+/// Returns the error for a commit that finds no open transaction, usually because the transaction
+/// has timed out.
 ///
-/// Both errors end a Java producer, but Kafka Streams replaces the producer only after
-/// PRODUCER_FENCED, and otherwise shuts down (KAFKA-20785). The Rust client continues only after
-/// INVALID_TXN_STATE.
+/// Both PRODUCER_FENCED and INVALID_TXN_STATE are fatal to a Java producer, but Kafka Streams
+/// replaces the producer only after PRODUCER_FENCED, and otherwise shuts down (KAFKA-20785). The
+/// Rust client continues only after INVALID_TXN_STATE.
 fn nothing_to_commit(library: ClientLibrary, version: i16) -> ErrorCode {
     match (library, version) {
         (ClientLibrary::Java, EPOCH_BUMP_SINCE..) => ErrorCode::ProducerFenced,

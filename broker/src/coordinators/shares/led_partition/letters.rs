@@ -119,7 +119,8 @@ impl LedPartition {
         resources.dead_letters.write(source, topic, &letters).await
     }
 
-    /// Returns `None` if the log no longer has the record.
+    /// Reads the record at `offset` for the dead-letter topic. Returns `None` if the log no longer
+    /// has it.
     pub(super) async fn copy_record(
         &self,
         offset: Offset,
@@ -146,15 +147,16 @@ impl LedPartition {
         self.state.lock().settings.dead_letter_topic.is_some()
     }
 
-    /// Returns the lowest offset that retention must keep until its dead letter is written.
+    /// Returns the lowest offset that retention must keep, because its record may still have to be
+    /// written to the dead-letter topic.
     pub fn retention_hold(&self) -> Option<Offset> {
         let letters_fail = self.state.lock().letter_error.is_some();
         self.act(|state, _| state.retention_hold(letters_fail))
             .ok()?
     }
 
-    /// Writes the dead letters of the blocked records below `end`, which retention is waiting to
-    /// remove.
+    /// Gives up on the failed records below `end` that block their keys, so that they go to the
+    /// dead-letter topic. Retention is waiting to remove those records.
     pub fn expire_blocked(&self, end: Offset) {
         if let Ok(records @ 1..) = self.change(|state, _| state.expire_blocked(end)) {
             let (group, topic) = (&*self.key.group, &*self.log.hosted.topic);

@@ -24,7 +24,7 @@ const SCAN_BYTES: usize = 64 << 10;
 const SLOW_READ: Duration = Duration::from_millis(20);
 /// How long a status request may read ahead.
 const FILL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a status request may read the keys of blocked records.
+/// How long a status request may spend reading the keys that failed records are blocking.
 const KEYS_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most memory that a fetch holds in decompressed batches, which the cache may have evicted.
 const MAX_HELD_BYTES: usize = 16 << 20;

@@ -1,8 +1,8 @@
-//! Keeps retention from removing failed records before their dead letters are written.
+//! Keeps retention from removing failed records before they are written to a dead-letter topic.
 //!
 //! Only a loaded share-partition knows its failed records. So after an election, and after a
-//! share-partition was unloaded, retention waits until the groups' stored states were read and the
-//! share-partitions with an unwritten dead letter are loaded.
+//! share-partition was unloaded, retention waits until each group's state has been read from the
+//! share coordinator and the share-partitions with an unwritten dead letter are loaded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::coordinators::group_configs::share_settings;
 use crate::coordinators::shares::led_partition::LedPartition;
 use crate::replicas::hosted::Hosted;
 
-/// For how many partitions the stored states are read at a time.
+/// The most partitions whose share state is read from the share coordinators concurrently.
 const CONCURRENT_SEARCHES: usize = 256;
 
-/// The partitions whose retention hold may have to change.
+/// The partitions in which retention may have to keep records that must still be dead-lettered.
 #[derive(Default)]
 struct Holds(BTreeMap<Key, Hold>);
 
@@ -33,13 +33,14 @@ struct Hold {
     hosted: Arc<Hosted>,
     /// The share-partitions of the groups that have a dead-letter topic.
     groups: Vec<Arc<LedPartition>>,
-    /// The leader epoch in which `groups` was found to include every share-partition with an
-    /// unwritten dead letter.
+    /// The leader epoch in which `groups` was found to include every share-partition with a record
+    /// that must still be dead-lettered.
     complete_in: Option<LeaderEpoch>,
 }
 
 impl SharePartitions {
-    /// Keeps the partitions' holds current. Runs until dropped.
+    /// Keeps telling each partition's retention which records must stay until they are
+    /// dead-lettered. Runs until the future is dropped.
     pub(super) async fn hold_retention(&self) {
         let holds = Mutex::new(Holds::default());
         tokio::join!(self.update_holds(&holds), self.search_stored_states(&holds));
@@ -78,8 +79,8 @@ impl SharePartitions {
         }
     }
 
-    /// Returns the partitions that this broker leads and whose retention waits for the stored share
-    /// states to be read.
+    /// Returns the partitions that this broker leads and whose retention waits for their share
+    /// groups' state to be read from the share coordinators.
     fn awaiting_holds(&self) -> Vec<(Arc<Hosted>, LeaderEpoch)> {
         let image = self.resources.metadata.image();
         // If no group has a dead-letter topic, skip the cost of visiting every replica.
@@ -98,7 +99,7 @@ impl SharePartitions {
         awaiting.collect()
     }
 
-    /// Loads the share-partitions of one partition that have unwritten dead letters.
+    /// Loads each share-partition of `hosted` that has records that must still be dead-lettered.
     async fn search(
         &self,
         hosted: Arc<Hosted>,
@@ -131,7 +132,8 @@ impl SharePartitions {
         keys.collect()
     }
 
-    /// Reads a stored state without fencing its leader.
+    /// Whether the share coordinator's state for `key` has records that must still be
+    /// dead-lettered. The read does not fence the partition's leader.
     async fn owes_letters(&self, key: &ShareKey) -> Result<bool, ErrorCode> {
         let resources = &self.resources;
         if resources.store.summary(key).await?.version == StateVersion::ABSENT {
@@ -150,7 +152,7 @@ impl Holds {
             groups: Vec::new(),
             complete_in: None,
         });
-        // The replica may have left this broker and returned.
+        // Replace the handle, because the replica may have left this broker and returned.
         hold.hosted = Arc::clone(hosted);
         hold
     }
@@ -163,14 +165,15 @@ impl Hold {
         }
     }
 
-    /// Tells retention which records to keep, and makes the dead letters due that retention is
-    /// waiting for. Returns whether this method must be called again.
+    /// Tells retention which records to keep, and starts dead-lettering the failed records that
+    /// retention is waiting to remove. Returns whether this method must be called again.
     fn apply(&mut self, now: Now) -> bool {
         let mut groups = self.groups.clone();
         groups.retain(|group| group.writes_letters());
         let lowest = groups.iter().filter_map(|it| it.retention_hold()).min();
-        // Check for ended share-partitions only after reading the holds. A share-partition that
-        // ends reports no hold, so checking first could miss its failed records.
+        // Check for ended share-partitions only after reading the offsets that retention must keep.
+        // An ended share-partition reports no such offset, so checking first could miss its failed
+        // records.
         let count = groups.len();
         groups.retain(|group| !group.has_ended());
         let wanted = self.hosted.try_with(|log, _| {
@@ -181,7 +184,7 @@ impl Hold {
             }
             log.hold_retention(lowest)
         });
-        // A partition whose lock is taken is tried again next time.
+        // If the partition's lock was busy, ask to be called again.
         let Some(wanted) = wanted else { return true };
         if let Some(end) = wanted {
             groups.iter().for_each(|group| group.expire_blocked(end));

@@ -22,7 +22,7 @@ use crate::http::group_watch::GroupWatch;
 pub(crate) const PATH_LIVE: &str = "/internal/v1/groups/share-partitions";
 /// How long a query waits for its share-partition to load.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(400);
-/// A longer key is cut to this many characters.
+/// The most characters of a record's key that are reported.
 const MAX_KEY_CHARS: usize = 100;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) struct LiveQuery {
     partition: PartitionIndex,
     /// Whether to load the share-partition. Monitoring must not keep idle ones in memory.
     load: bool,
-    /// Whether to read the keys of the blocked records.
+    /// Whether to read the keys that failed records are blocking.
     #[serde(default)]
     keys: bool,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Live {
     pub delivery_error: Option<String>,
     pub expired_locks: u64,
     pub discarded: u64,
-    /// The keys of the blocked records, by offset.
+    /// The keys that failed records are blocking, by the failed record's offset.
     pub blocked_keys: BTreeMap<i64, String>,
 }
 

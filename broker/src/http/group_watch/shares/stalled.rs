@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use crate::http::group_watch::GroupWatch;
 
-/// POST an array of group ids → for each, the members that are fetching. Only brokers call this.
+/// A POST with an array of group ids returns each group's members that are fetching. Only brokers
+/// call this route.
 pub(crate) const PATH_FETCHING: &str = "/internal/v1/groups/fetching-members";
 /// A member is stalled once it has not fetched in two consecutive intervals.
 const INTERVAL: Duration = Duration::from_secs(5);

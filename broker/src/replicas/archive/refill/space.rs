@@ -1,22 +1,25 @@
-//! Decides whether a disk has room for a refill.
+//! Decides whether a disk has room for a refill, which is the download of a restored partition's
+//! older records from the archive.
 //!
-//! Invariant: refills that cannot all fit leave half of the disk to the live topics. The archive
-//! still serves the records of the refills that do not start.
+//! Invariant: if the refills cannot all fit, they leave half of the disk free for new writes. The
+//! archive still serves the records of the partitions whose refill does not start.
 
 use kuorum_storage::Space;
 
-/// The estimated sizes of the refills that are due on one disk, in bytes.
+/// The estimated sizes of the refills (downloads from the archive) that are due on one disk, in
+/// bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub all: u64,
-    /// The size of this refill plus the smaller refills, which run before it.
+    /// The size of the download being decided on, plus the smaller downloads, which run before it.
     pub up_to_own: u64,
-    /// The bytes that all these refills have already downloaded to the disk.
+    /// The bytes already fetched from the archive by all downloads that are due on this disk.
     pub downloaded: u64,
 }
 
 impl Demand {
-    /// Whether the refill may run. `room` is what can be written before the disk is short of space.
+    /// Whether the download from the archive may run. `room` is how many bytes can be written
+    /// before the disk is short of space.
     #[cfg_attr(feature = "mutations", without(RefillsFillDisk => true))]
     pub(super) fn fits(self, space: Space, room: u64) -> bool {
         let room = room.min(space.available_bytes) + self.downloaded;
@@ -32,7 +35,8 @@ mod tests {
     #[test]
     #[rustfmt::skip] // Keeps the table's layout.
     fn refills_that_cannot_all_fit_leave_half_of_the_disk() {
-        // Columns: the disk's total, available and room; all, up to own and downloaded; the verdict.
+        // Columns: the case; the disk's total bytes, available bytes and `room`; the `Demand`
+        // fields `all`, `up_to_own` and `downloaded`; and whether the download may run.
         let rows = [
             ("all fit",                    1_000, 900, 650, 640, 640, 0,   true),
             ("all fit after a restart",    1_000, 300, 50,  640, 640, 600, true),

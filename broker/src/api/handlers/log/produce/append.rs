@@ -1,4 +1,5 @@
-//! Appends one partition's batch, and parks its response until the batch may be acknowledged.
+//! Appends one partition's batch, and parks (defers) its response until the batch may be
+//! acknowledged.
 //!
 //! Invariant: the last check, the append and the parking happen under one lock of the partition.
 
@@ -30,8 +31,9 @@ use crate::replicas::hosted::Hosted;
 /// produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// Checks a batch and appends it. A batch that must first be verified, or validated on a thread
-/// that may block, is returned in its state instead.
+/// Checks a batch and appends it. If the batch's transaction must first be verified, or the batch
+/// must be validated on a thread that may block, appends nothing and returns a `State` that says
+/// so.
 pub(super) fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -51,8 +53,9 @@ pub(super) fn append_one(
     // not spend time validating the batch.
     hosted.admit(acks).map_err(PartitionError::Partition)?;
     let order = sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch));
-    // The earlier, refused batch may since have been retried at another leader. This batch may be
-    // appended if the log already has all of the producer's earlier batches.
+    // If an earlier batch of the producer was refused here, it may since have been retried at
+    // another leader. So this batch may be appended if the log already has all of the producer's
+    // earlier batches.
     let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
     if order == Order::Overtakes && !BatchView::parse(&records).is_ok_and(follows) {
         return Err(PartitionError::Overtakes);
@@ -90,7 +93,7 @@ pub(super) fn append_one(
     append.append_or_hold(&hosted, batch)
 }
 
-/// Tries again to append a batch that its leader has held.
+/// Tries again to append an `acks=1` batch that was delayed because the leader might change.
 pub(super) fn retry_held(
     cx: &Context,
     (topic, index): (Allowed<&TopicImage>, PartitionIndex),
@@ -114,7 +117,7 @@ pub(super) fn retry_held(
     append.append_or_hold(&hosted, held.batch)
 }
 
-/// The append of a valid batch.
+/// The context for appending one validated batch to a partition.
 struct Append<'a> {
     cx: &'a Context,
     topic: Allowed<TopicId>,
@@ -157,7 +160,7 @@ impl Append<'_> {
         Ok(state)
     }
 
-    /// The part that runs under the partition's lock.
+    /// Performs the steps of the append that need the partition's lock.
     fn run(
         &self,
         partition: &mut Partition<AnyDir>,
@@ -207,7 +210,7 @@ impl Append<'_> {
         }
     }
 
-    /// Whether a sequence gap gets a retriable error this time, instead of
+    /// Whether to answer this batch's sequence gap with a retriable error instead of
     /// OUT_OF_ORDER_SEQUENCE_NUMBER.
     fn refuses_gap(&self, verdict: Verdict) -> bool {
         match (verdict, self.sequenced) {

@@ -1,4 +1,5 @@
-//! Waits while the leader holds a request's `acks=1` batches: see [`kuorum_replication::hold`].
+//! Delays ("holds") a Produce request's `acks=1` batches while their partition's leader may be
+//! changing. See [`kuorum_replication::hold`].
 //!
 //! Invariant: the wait is part of the append, so later requests on the connection cannot overtake a
 //! held batch.
@@ -10,21 +11,21 @@ use super::validation::{RunOn, ValidBatch};
 use super::{AppendOptions, Progress, State};
 use crate::api::context::Context;
 
-/// A valid batch that has not been appended.
+/// A validated `acks=1` batch whose append is delayed because the partition's leader may change.
 pub(super) struct HeldBatch {
     pub(super) batch: ValidBatch,
     pub(super) guard: Option<VerificationGuard>,
-    /// When the batch is refused if the hold has not ended by then.
+    /// The deadline at which the batch is refused if it is still waiting.
     pub(super) until: Monotonic,
 }
 
 impl Progress {
-    /// Appends or refuses the held batches, each as soon as that is decided.
+    /// Waits until each delayed `acks=1` batch of this request has been appended or refused.
     pub(super) async fn append_held(&mut self, cx: &Context, options: AppendOptions) {
         let (mut holds, mut metadata) =
             (cx.membership.holds().subscribe(), cx.metadata.subscribe());
         loop {
-            // The first attempt covers a hold that ended before the subscriptions began.
+            // Try before waiting: writes may have resumed before the two subscriptions above began.
             self.append(cx, options, RunOn::RequestThread);
             let Some(until) = self.held_until() else {
                 return;
@@ -38,7 +39,8 @@ impl Progress {
         }
     }
 
-    /// Returns when the first held batch is refused, or `None` if none is held.
+    /// Returns the earliest deadline of the request's delayed `acks=1` batches, or `None` if no
+    /// batch is delayed.
     pub(super) fn held_until(&self) -> Option<Monotonic> {
         let held = self.states().filter_map(|state| match state {
             State::Held(held) => Some(held.until),

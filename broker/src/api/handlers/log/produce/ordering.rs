@@ -20,21 +20,22 @@ pub(super) struct BatchFacts {
     pub(super) history: ProducerHistory,
 }
 
-/// How to treat a batch.
+/// Whether to try appending a batch, and how to answer if its sequence number leaves a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Refuse the batch with a retriable error, without showing it to the log.
     Refuse,
-    /// Append the batch. If it has a gap, report the gap.
+    /// Try to append the batch. Answer a sequence gap with OUT_OF_ORDER_SEQUENCE_NUMBER.
     ReportGap,
-    /// Append the batch. If it has a gap, refuse it with a retriable error.
+    /// Try to append the batch. Answer a sequence gap with a retriable error.
     RefuseGap,
-    /// Append the batch. If it has a gap, refuse it with a retriable error until the producer has
-    /// had time to fill the gap.
+    /// Try to append the batch. Answer a sequence gap with a retriable error until the producer has
+    /// had time to send the missing batches.
     DeferGap,
 }
 
-/// Returns how to treat a batch that no refused batch on its connection precedes.
+/// Decides how to treat a batch. The caller has already dealt with batches that overtake a refused
+/// batch on the same connection.
 pub(super) fn decide(batch: BatchFacts) -> Verdict {
     let is_retry = batch.order == Order::Retries;
     match (batch.history, batch.library) {
@@ -51,7 +52,8 @@ pub(super) fn decide(batch: BatchFacts) -> Verdict {
         // leader has already appended that many, so the gap is real.
         (ProducerHistory::WroteHere(REMEMBERED_BATCHES..), _) => Verdict::ReportGap,
         (_, library) if library.reorders_batches() => Verdict::DeferGap,
-        // A binding can hide librdkafka's name, so every client gets one retry.
+        // A language binding can hide that the client is librdkafka, so every client gets one retry
+        // before its sequence gap is reported.
         (ProducerHistory::WroteHere(0), _) if !is_retry => Verdict::RefuseGap,
         _ => Verdict::ReportGap,
     }
@@ -68,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_batch_waits_only_for_one_that_an_earlier_leader_may_have_dropped() {
-        // The verdicts are for librdkafka, Java and other libraries.
+        // The three verdicts in each row are for librdkafka, the Java client and other libraries.
         for (history, order, is_first, verdicts) in [
             (NoEarlierLeader, Unrelated, false, [ReportGap; 3]),
             (Unknown, Unrelated, true, [DeferGap, ReportGap, ReportGap]),

@@ -24,7 +24,7 @@ const MAX_DECOMPRESS_BYTES: usize = DecompressLimit::PRODUCED.max_bytes;
 pub(super) enum RunOn {
     /// On a runtime thread that is shared with other requests, and so must not be blocked for long.
     RequestThread,
-    /// In a context that may block.
+    /// Batches are processed on a thread that is allowed to block.
     BlockingThread,
 }
 
@@ -38,7 +38,8 @@ pub(super) struct Validator {
 /// The result of [`Validator::validate`].
 pub(super) enum Validated {
     Ready(ValidBatch),
-    /// The records are unchanged, and must be validated on a thread that may block.
+    /// The batch is too costly for a request thread. It is returned unchanged, and must be
+    /// validated on a thread that may block.
     TooHeavy(Bytes),
 }
 

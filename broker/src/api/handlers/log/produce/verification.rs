@@ -76,9 +76,9 @@ pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> Err
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
         | ErrorCode::RequestTimedOut => ErrorCode::NotEnoughReplicas,
-        // The partition leader has found the partition and may write to it. So these errors only
-        // mean that the coordinator's metadata differs from the leader's for now, and the producer
-        // should retry.
+        // The partition leader has found the partition and may write to it. So the three errors
+        // below only mean that the transaction coordinator's metadata differs from the leader's for
+        // now, and the producer should retry.
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::OperationNotAttempted
         | ErrorCode::PolicyViolation => ErrorCode::NotEnoughReplicas,

@@ -1,4 +1,4 @@
-//! Consumers of a leader that reaches neither the controllers nor its follower.
+//! Tests fetches from a leader that can reach neither the controllers nor its follower.
 
 use super::*;
 use crate::api::redirects::REDIRECT_INTERVAL;

@@ -1,4 +1,5 @@
-//! Writes to a leader that holds `acks=1` writes.
+//! Tests Produce requests to a leader that delays ("holds") `acks=1` writes because its leadership
+//! may change.
 
 use std::pin::pin;
 
@@ -17,7 +18,8 @@ async fn leader_of(replicas: &[i32]) -> TestBroker {
     TestBroker::with(&[topic]).await
 }
 
-/// Delivers a heartbeat reply that grants this session, and may ask to hold `orders`.
+/// Delivers a heartbeat reply that grants a session of `session_ms`. If `is_planned`, the reply
+/// also asks the broker to delay `acks=1` writes to `orders` for a planned change of leader.
 fn reply(broker: &TestBroker, session_ms: u64, is_planned: bool) {
     let partitions = is_planned.then(|| (topic_id("orders"), [0].into()));
     let reply = HeartbeatReply {

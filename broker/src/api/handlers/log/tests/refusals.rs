@@ -1,4 +1,5 @@
-//! The batches that a producer has in flight behind one that is refused or dropped.
+//! Tests what happens to a producer's in-flight batches after an earlier batch is refused or
+//! dropped.
 
 use ErrorCode::{CorruptMessage, LeaderNotAvailable, NotEnoughReplicas, OutOfOrderSequenceNumber};
 use Step::{Accepted, Closed, Corrupt, Elected, Elsewhere, Library, Oversized, Refused};
@@ -7,7 +8,7 @@ use super::*;
 use crate::api::client_library::ClientLibrary;
 use crate::api::refused_batches::GAP_RETRIES;
 
-/// The numbers are the sequences of batches with one record.
+/// One step of a test scenario. Each number is the sequence number of a batch with one record.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Accepted(i32),
@@ -20,9 +21,9 @@ enum Step {
     Oversized(i32),
     /// The batch is accepted on another connection.
     Elsewhere(i32),
-    /// The broker leads in a new epoch.
+    /// The broker becomes the leader in a new leader epoch.
     Elected,
-    /// The client introduces itself.
+    /// The client names its library, as it would in ApiVersions.
     Library(ClientLibrary),
 }
 

@@ -98,15 +98,15 @@ async fn a_sequence_of_an_ended_transaction_is_refused() {
             let answer = produce(&cx, transactional(&broker, sequence), version).await;
             let answer = only(settle(answer).await);
             assert_eq!(answer.error_code, ErrorCode::UnknownProducerId.code());
-            // Without the log start offset, the Java client would retry.
+            // If the error response lacked the log start offset, the Java client would retry.
             assert_eq!(answer.log_start_offset, 0);
         }
     }
     assert_eq!(write(&broker, 5, 2).await, 4, "nothing was appended");
 }
 
-/// The transaction may have ended at a newer leader, and the batch may belong to the next
-/// transaction.
+/// A deposed leader cannot recognise a duplicate reliably: the transaction may have ended at a
+/// newer leader, and the batch may belong to the next transaction.
 #[tokio::test]
 async fn a_transactional_duplicate_is_acknowledged_only_by_a_confirmed_leader() {
     let broker = TestBroker::with(&[Topic::default()]).await;
@@ -151,7 +151,8 @@ async fn a_batch_that_could_not_be_verified_is_not_overtaken() {
     }
 }
 
-/// Sequence 1 fits the log, but the refused batch is not the one that the log has at 0.
+/// The log has an aborted batch with sequence 0, and a new batch with sequence 0 is refused.
+/// Sequence 1 would follow the aborted batch without a gap, but must not overtake the refused one.
 #[tokio::test]
 async fn an_aborted_batch_does_not_count_as_the_retry_of_a_refused_one() {
     let broker = TestBroker::with(&[Topic::default()]).await;

@@ -1,4 +1,4 @@
-//! Retention and the records that await a dead letter.
+//! Tests that retention keeps failed records until they are written to the dead-letter topic.
 
 use kuorum_protocol::Now;
 
@@ -8,7 +8,7 @@ use crate::replicas::hosted::Hosted;
 const LETTERS: (&str, &str) = ("errors.deadletterqueue.topic.name", "dlq.missing");
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Returns a queue without members, whose only record got this acknowledgement.
+/// Returns a queue without members, whose only record got an acknowledgement of type `kind`.
 async fn queue_after(kind: i8, group_configs: &[(&str, &str)]) -> Queue {
     let queue = Queue::new("", group_configs).await;
     queue.produce(0, "a");
@@ -38,7 +38,7 @@ fn deletes(queue: &Queue) -> bool {
 async fn a_new_leader_keeps_a_blocked_record_for_its_letter() {
     let queue = queue_after(REJECT, &[ORDERED, LETTERS]).await;
     queue.elect("orders", Some(1), 1).await;
-    // A replica that was a follower has no hold from the epoch before.
+    // Imitate a former follower, which has never been told which records retention must keep.
     orders_log(&queue).with(|log, _| log.hold_retention(None));
     assert!(!deletes(&queue), "deleted before the state was loaded");
     sleep(Duration::from_secs(3)).await;
@@ -79,7 +79,8 @@ async fn retention_goes_on_where_no_letter_is_owed() {
 async fn retention_waits_five_minutes_for_a_share_coordinator_that_is_away() {
     let queue = queue_after(REJECT, &[ORDERED, LETTERS]).await;
     queue.elect(SHARE_GROUP_STATE, None, 1).await;
-    // The share-partition ends at its next comparison with the stored state.
+    // The leader unloads the share-partition when it next tries to compare it with the share
+    // coordinator's stored state.
     sleep(Duration::from_secs(60)).await;
     assert!(queue.broker.services.shares.statuses().is_empty());
     assert!(!deletes(&queue));

@@ -1,4 +1,5 @@
-//! Elections, new partitions and changes of coordinator cause only retriable errors.
+//! Tests that transactional clients get only retriable errors from elections, new partitions and
+//! changes of coordinator.
 
 use std::pin::pin;
 
@@ -86,9 +87,9 @@ async fn a_batch_whose_verification_is_interrupted_is_retried() {
     }
 }
 
-/// The coordinator knows of one committed transaction. Each row has a request that may belong to a
-/// later transaction: either an EndTxn with its outcome or a verification, and whether its epoch is
-/// newer.
+/// The coordinator knows of one committed transaction, and gets a request that may belong to a
+/// later one. Columns: the case, the EndTxn's outcome (`None` for a verification), whether the
+/// producer epoch is newer, and the result if the controllers confirm the coordinator's leadership.
 #[tokio::test]
 async fn only_a_confirmed_coordinator_gives_final_responses() {
     use ErrorCode::{InvalidTxnState, NotCoordinator, ProducerFenced, TransactionAbortable};
@@ -218,7 +219,7 @@ async fn a_commit_of_an_aborted_transaction_gets_the_error_that_its_client_recov
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     assert_eq!(fixture.add(me, &[0], 3).await, [0]);
-    // This leaves the same state as a timeout.
+    // An abort leaves the transaction in the same state as a timeout would.
     assert_eq!(fixture.end(me, false, 5).await.0, 0);
     for (software, expected) in [
         ("kuorum", ErrorCode::InvalidTxnState),
