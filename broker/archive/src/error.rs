@@ -28,8 +28,8 @@ impl ArchiveError {
         matches!(self.kind, ErrorKind::Missing | ErrorKind::Damaged)
     }
 
-    /// Whether the object stays unreadable until an operator acts. Besides a loss, the cause may be
-    /// its storage class, its encryption key or a permission.
+    /// Whether the object stays unreadable until an operator acts: either the object is lost, or
+    /// its storage class, its encryption key or a permission prevents reading it.
     pub fn is_lasting(&self) -> bool {
         self.is_loss() || self.kind == ErrorKind::Denied
     }

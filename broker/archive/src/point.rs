@@ -130,8 +130,9 @@ pub struct PointPartition {
     pub leader_epoch: LeaderEpoch,
     pub remote: Option<RemoteLog>,
     pub tails: Vec<TailRange>,
-    /// Set if the partition had no leader: the time of the earlier point from which the partition's
-    /// contents were taken, or zero if no earlier point had the partition.
+    /// Set if the partition had no leader when this restore point was created. The value is the
+    /// time of the earlier restore point that supplied the partition's contents, or zero if no
+    /// earlier restore point had the partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Timestamp>,
 }
@@ -280,10 +281,11 @@ impl Store {
         self.compute(&listed.key, decode).await
     }
 
-    /// Returns the URL of each prefix that a point under `prefix` with this `image` may need.
+    /// Returns the URL of each archive key prefix that may hold objects of a restore point. The
+    /// restore point is stored under `prefix`, and has the metadata `image`.
     ///
-    /// A cluster also copies the objects that its earlier points need from its source archives, so
-    /// the newest point's locations replace the locations in the earlier points.
+    /// A cluster also copies the objects that its earlier restore points need from its source
+    /// archives, so the newest point's locations replace the locations in the earlier points.
     pub async fn locations(
         &self,
         prefix: &str,

@@ -49,8 +49,9 @@ pub(crate) const READ_BYTES: u64 = PART_BYTES as u64;
 const LIST_PAGE: usize = 1000;
 /// How many manifest heads and pages are kept. One takes about 3 kB.
 const CACHED_OBJECTS: usize = 4096;
-/// For how long [`Store::with_retries`] repeats a request, and its first and longest wait.
+/// How long a handle from [`Store::with_retries`] keeps retrying a failed request.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The first and the longest wait between two attempts of a retried request.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
 /// An object in a listing.
@@ -113,7 +114,8 @@ impl Store {
         }
     }
 
-    /// Returns a read-only store at `url`, with the settings for inherited objects.
+    /// Returns a read-only store at `url`. It uses the `archive.source.*` settings if there are
+    /// any, and otherwise this store's settings.
     pub fn reading(&self, url: &str) -> Self {
         let own = &self.shared.config;
         let mut config = own.source.as_deref().unwrap_or(own).clone();
@@ -187,7 +189,8 @@ impl Store {
         sources.insert(prefix.to_owned(), url.to_owned());
     }
 
-    /// Returns the URL from which this node reads an inherited prefix.
+    /// Returns the URL from which this node reads the objects under `prefix`, a key prefix that
+    /// this cluster inherited from the cluster that it was restored from.
     pub fn source_url(&self, prefix: &str) -> Option<String> {
         Some(self.source_of(&format!("{prefix}/points"))?.0)
     }
@@ -287,7 +290,8 @@ impl Store {
         self.check_listed(object, Some(self.size(&object.key).await?))
     }
 
-    /// Like [`Self::check`], given the object's size in a listing.
+    /// Like [`Self::check`], but uses the `size` from a bucket listing instead of sending a
+    /// request. `None` means that the listing lacks the object.
     pub fn check_listed(&self, object: &ObjectRef, size: Option<u64>) -> Result<()> {
         let absent = || self.error(&object.key, ErrorKind::Missing.because(failure::ABSENT));
         let size = size.ok_or_else(absent)?;
@@ -304,7 +308,8 @@ impl Store {
         Box::pin(try_stream! {
             let mut listing = None;
             loop {
-                // A listing that has failed midway cannot continue.
+                // Retry only the first page, because a listing that has failed midway cannot
+                // continue.
                 let (page, rest) = match listing {
                     None => store.retry(|| store.list_page(&directory, None)).await?,
                     begun => store.list_page(&directory, begun).await?,
@@ -501,7 +506,8 @@ impl Store {
         }
     }
 
-    /// Returns the URL that an inherited key is read from, and its `archive.source.*` settings.
+    /// If `key` is inherited from another cluster's archive, returns the URL to read it from, and
+    /// the `archive.source.*` settings if they apply to that URL.
     fn source_of(&self, key: &str) -> Option<(String, Option<&ArchiveConfig>)> {
         let is_inherited = !self.owns(key);
         let locations = self.shared.locations.lock();
@@ -546,8 +552,9 @@ impl Store {
 
 type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
 
-/// Returns where a source is once its archive has moved to `root`. An earlier cluster's copies lie
-/// below `CLUSTER_ID/QUORUM_ID/inherited` in that archive.
+/// Returns the new value of `url` after the source archive that contains it has moved to `root`. A
+/// URL that ends in `CLUSTER_ID/QUORUM_ID/inherited`, where an earlier cluster keeps its copies of
+/// inherited objects, keeps that ending.
 fn relocated(url: &str, root: &str) -> String {
     let copies = url.rmatch_indices('/').nth(2);
     match copies.filter(|_| url.ends_with("/inherited")) {

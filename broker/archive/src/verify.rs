@@ -1,7 +1,7 @@
 //! Reads everything that a restore point needs, and checks its checksums and offsets.
 //!
 //! Invariant: an unreadable object is reported and the verification goes on. A failing store ends
-//! it with an error.
+//! the verification with an error.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_metadata::archive::ObjectRef;
@@ -16,7 +16,8 @@ const PARALLEL_PARTITIONS: usize = 4;
 
 /// Receives the results of a verification.
 pub trait Observer: Sync {
-    /// Whether a chunk need not be read, because it was found intact a short while ago.
+    /// Whether the verification may skip the chunk at this key, because the chunk was recently
+    /// found intact.
     fn trusts(&self, _key: &str) -> bool {
         false
     }
@@ -24,12 +25,13 @@ pub trait Observer: Sync {
     /// Reports an object, or a range of one, that was read and is intact.
     fn intact(&self, key: &str, bytes: u64);
 
-    /// Reports a problem. It has an `error` if it concerns one object.
+    /// Reports a problem, described by `text`. `error` is set if the problem concerns a single
+    /// object.
     fn failed(&self, text: String, error: Option<&ArchiveError>);
 }
 
 impl Store {
-    /// Verifies `topics`, which are those of one point.
+    /// Verifies the archived objects of `topics`, which all belong to one restore point.
     pub async fn verify(&self, topics: Vec<PointTopic>, observer: &dyn Observer) -> Result<()> {
         let mut partitions = Vec::new();
         for topic in topics {
@@ -95,7 +97,8 @@ impl PartitionCheck<'_> {
         Ok(())
     }
 
-    /// Reports a manifest copy that is lost while the manifest's other copy is still readable.
+    /// A manifest is stored twice. Reports a copy that is lost while the other copy is still
+    /// readable.
     async fn check_copies(&self, store: &Store, manifest: &ObjectRef) -> Result<()> {
         let [first, second] = manifest_copies(manifest);
         for (copy, other) in [(&first, &second), (&second, &first)] {
@@ -111,7 +114,8 @@ impl PartitionCheck<'_> {
         Ok(())
     }
 
-    /// Reports an unreadable object and returns `None` for it.
+    /// Returns the value of a successful `read`. If the object is permanently unreadable, reports
+    /// it to the observer and returns `None`.
     fn readable<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
         match read {
             Err(error) if error.is_lasting() => {

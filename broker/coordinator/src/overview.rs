@@ -18,7 +18,7 @@ use crate::subscription::{self, CONSUMER};
 /// `TRACKED_REBALANCES` times within this period.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// How long a new group may take for its first commit.
+/// How long a new group may go without committing an offset before it counts as never committing.
 const FIRST_COMMIT_MS: i64 = 60_000;
 
 /// A summary of one group.
@@ -135,9 +135,10 @@ impl Overview {
         subscriptions.is_some_and(|topics| !topics.contains(topic))
     }
 
-    /// Returns the topics that members have read for a while without ever committing.
+    /// If the group has had members for `FIRST_COMMIT_MS` without committing any offset, returns
+    /// the topics that they subscribe to.
     pub fn never_committed(&self, now: Timestamp) -> impl Iterator<Item = &str> {
-        // Kafka's console consumer turns commits off for the groups that it names itself.
+        // Kafka's console consumer disables offset commits when it generates its own group id.
         let is_by_design = self.group.starts_with("console-consumer-");
         let overdue = self
             .uncommitted

@@ -127,7 +127,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// it either was the leader or completed the divergence check as a follower. Only epochs since
     /// the broker started count.
     reconciled_epoch: Option<LeaderEpoch>,
-    /// The leader from which this process began to copy into an empty log.
+    /// The leader that this replica was following when its log was last empty, if that was since
+    /// the broker started.
     copied_from: Option<Source>,
     /// The log's offsets as they were just before a disk failure. They are saved here because a log
     /// that failed during a truncation can no longer report its offsets reliably.
@@ -438,7 +439,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Tells a leader that this broker can reach neither the active controller nor `brokers`.
+    /// If this replica leads, tells it that this broker can reach neither the active controller nor
+    /// `brokers`.
     pub fn on_unreachable(&mut self, brokers: &Replicas, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.on_unreachable(brokers, now.monotonic);

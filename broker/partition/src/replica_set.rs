@@ -115,10 +115,10 @@ pub struct ReplicaSet<S: Shell> {
     /// The number of logs that are opened, created or closed in parallel.
     threads: usize,
     held: RwLock<BTreeMap<Key, Held<S>>>,
-    /// The log directories of the replicas that are yet to be created.
+    /// The log directory chosen for each replica whose log has not been created yet.
     placed: Mutex<BTreeMap<Key, DirectoryId>>,
-    /// Serializes each log directory's checkpoints. A lock is held from reading the replicas' offsets
-    /// until all of that directory's files are written.
+    /// Serializes each log directory's checkpoints. A lock is held from reading the replicas'
+    /// offsets until all of that directory's files are written.
     checkpoints: BTreeMap<DirectoryId, Mutex<()>>,
     /// The logs that had lost records when they were opened.
     damaged: Mutex<BTreeSet<Key>>,

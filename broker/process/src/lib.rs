@@ -1,7 +1,8 @@
 //! What a broker or controller needs as a process: its allocator, log, signals, file descriptors,
 //! resource usage and the supervisor of its tasks.
 //!
-//! The modules log under `kuorum_transport::…`, because operators' filters use those names.
+//! The modules log under the targets `kuorum_transport::…`, because operators' log filters use
+//! those names.
 
 pub mod allocator;
 pub mod descriptors;

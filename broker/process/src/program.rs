@@ -98,8 +98,9 @@ pub fn restart() -> io::Error {
     Command::new(path).arg0(called).args(arguments).exec()
 }
 
-/// Prefers a link called `name` beside the executable, because `ps` and `pgrep` know a process by
-/// the name of the file that was executed.
+/// Returns the link called `name` beside `executable` if it points there, and otherwise
+/// `executable`. The link is preferred because `ps` and `pgrep` identify a process by the name of
+/// the file that was executed.
 fn link_or_executable(executable: PathBuf, name: &OsStr) -> PathBuf {
     let link = executable.with_file_name(name);
     match link.canonicalize() {

@@ -1,6 +1,7 @@
 //! Matches names against patterns in which `*` stands for any text.
 
-/// Matches `text` against the stars of `glob`, and compares other characters with `accepts`.
+/// Returns whether `text` matches `glob`. A `*` matches any run of characters, and `accepts`
+/// compares the other characters.
 ///
 /// The characters before the first star and after the last are compared once. Each character
 /// between those stars is compared at most once for each character of `text`.
@@ -53,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// The definition of a match, in exponential time.
+    /// A simple reference implementation of glob matching, which takes exponential time.
     fn is_match(glob: &[u8], text: &[u8]) -> bool {
         match glob.split_first() {
             None => text.is_empty(),

@@ -69,7 +69,7 @@ pub const MAX_SKEW_MS: u64 = 60_000;
 pub struct WallOrigin(pub i64);
 
 impl WallOrigin {
-    /// Returns the origin of the wall clock that gave `reading`.
+    /// Returns what the wall clock that gave `reading` showed at monotonic time zero.
     #[must_use]
     pub fn of(reading: Now) -> Self {
         let elapsed = reading.monotonic.0.as_millis() as i64;
@@ -88,7 +88,8 @@ impl WallOrigin {
         self.0.abs_diff(other.0) <= MAX_SKEW_MS
     }
 
-    /// Returns how far this clock is ahead of `other`, unless they agree.
+    /// Returns how many seconds this clock is ahead of `other`, or `None` if they agree within a
+    /// minute.
     #[must_use]
     pub fn skew_seconds(self, other: Self) -> Option<i64> {
         (!self.is_near(other)).then(|| self.0.saturating_sub(other.0) / 1000)

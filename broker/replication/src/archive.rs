@@ -140,7 +140,8 @@ impl ArchiveView {
         if !remote.tiered {
             // An earlier leader may have archived less than this one holds.
             let is_short = start < remote.start;
-            // Chunks keep values that compaction has erased since, and tiering would serve them.
+            // Archived chunks may still hold values that compaction has since removed from the
+            // local log, and tiered storage would serve those values.
             let is_outdated = remote.manifest.is_some() && self.cleaned > start;
             return match settings.excluded || (wants_tiering && (is_short || is_outdated)) {
                 true => remove,

@@ -1,7 +1,8 @@
-//! Decides which wall clock a broker believes, and by which time it deletes data.
+//! Decides which wall clock a broker trusts, and which time it uses to decide that data has expired
+//! (the expiry time).
 //!
-//! Invariant: the time by which data expires jumps forward only to a time that the controllers have
-//! confirmed for [`JUMP_DELAY`]. Until then the expiry time keeps running from the earlier time.
+//! Invariant: the expiry time jumps forward only to a time that the controllers have confirmed for
+//! [`JUMP_DELAY`]. Until then the expiry time keeps running from the earlier time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use kuorum_protocol::{Monotonic, Now};
 /// new time.
 pub const JUMP_DELAY: Duration = Duration::from_secs(6 * 3600);
 
-/// Returns the time that a majority of the `voters` confirm, preferring this machine's time. A sole
-/// controller never overrules this machine's clock, because its wrong clock would spread to every
-/// broker.
+/// Returns the wall-clock time that a majority of the `voters` (the controllers) agree with,
+/// preferring this machine's time, `own`. A single controller never overrules this machine's clock,
+/// because an error in that controller's clock would spread to every broker.
 #[must_use]
 pub fn confirmed(
     own: WallOrigin,
@@ -39,7 +40,7 @@ pub struct ExpiryClock {
 }
 
 impl ExpiryClock {
-    /// Creates a clock that follows `origin`.
+    /// Creates an expiry clock that shows the same time as the wall clock described by `origin`.
     #[must_use]
     pub fn new(origin: WallOrigin) -> Self {
         Self { origin, next: None }
@@ -65,13 +66,14 @@ impl ExpiryClock {
             .unwrap_or(Self::new(own))
     }
 
-    /// Handles a time that the controllers have just [`confirmed`].
+    /// Handles a wall-clock time that the controllers have just [`confirmed`]. An earlier or nearly
+    /// equal time is adopted immediately, and a later time only after `JUMP_DELAY`.
     #[cfg_attr(feature = "mutations", without(
         ClockJumpExpiresAtOnce => *self = Self::new(confirmed)
     ))]
     pub fn on_confirmed(&mut self, confirmed: WallOrigin, now: Monotonic) {
-        // A further jump does not restart the wait, or a machine that is suspended every few hours
-        // would never catch up.
+        // A second forward jump of the clock does not restart the `JUMP_DELAY` wait, or the expiry
+        // clock of a machine that is suspended every few hours would never catch up.
         if let Some((next, _)) = self.next.take_if(|(_, due)| *due <= now) {
             self.origin = next;
         }
@@ -83,7 +85,7 @@ impl ExpiryClock {
         }
     }
 
-    /// Returns the origin of the time by which data expires.
+    /// Returns what this expiry clock showed at monotonic time zero.
     #[must_use]
     pub fn origin(&self) -> WallOrigin {
         self.origin
@@ -156,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_later_time_is_taken_after_six_hours() {
-        // Each step has the hour, the confirmed time, and the expected time for expiry.
+        // Each step has the hour at which it happens, how many seconds ahead the controllers'
+        // clocks are, and how many seconds ahead the expiry clock should then be.
         type Step = (u64, i64, i64);
         let rows: [(_, &[Step]); 7] = [
             ("drift", &[(1, 50, 50), (2, 100, 100), (3, 70, 70)]),
@@ -205,7 +208,7 @@ mod tests {
     fn a_restart_does_not_prolong_the_wait() {
         let mut other = ExpiryClock::new(at(0));
         other.on_confirmed(at(900), hours(0));
-        // The new process starts five hours later, and its monotonic clock at zero.
+        // The new process starts five hours later, and its monotonic clock starts at zero.
         let (kept, ahead) = (at(5 * 3600), at(5 * 3600 + 900));
         let other = ExpiryClock::from_report(other.to_report(hours(5)), hours(0));
         let mut clock = ExpiryClock::at_start(ahead, &[(1, ahead)].into(), &[other]);

@@ -1,5 +1,5 @@
-//! Decides which followers use a bulk fetcher, so that small writes share no response with bulk
-//! transfers.
+//! Decides which follower replicas use a separate fetcher for bulk traffic, so that small writes
+//! never share a fetch response with large transfers.
 //!
 //! The rule looks at the size of batches, not only of responses: a slow fetcher makes every
 //! response larger, so a busy partition of small writes would never leave the bulk fetcher.
@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
 
-/// From this size on, a partition's part of a response is too large for the journal.
+/// A partition's data in a fetch response counts as large from this size on. Such data is too large
+/// for the log directory's write-ahead journal.
 const LARGE_RESPONSE_BYTES: u64 = 64 * 1024;
-/// Half of the Java producer's default `batch.size`.
+/// A batch counts as large from this size on, which is half of the Java producer's default
+/// `batch.size`.
 const LARGE_BATCH_BYTES: usize = 8 * 1024;
 /// How long a follower stays with a bulk fetcher after its last large response.
 const BULK_LINGER: Duration = Duration::from_secs(10);
@@ -32,7 +34,7 @@ pub struct ResponseSize {
     pub backlog_bytes: u64,
 }
 
-/// Classifies one follower by its responses.
+/// Decides from one follower replica's fetch responses whether it needs a bulk fetcher.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Classifier {
     is_catching_up: bool,
@@ -46,7 +48,8 @@ impl Classifier {
             true => response.backlog_bytes > 0,
             false => response.backlog_bytes >= LARGE_RESPONSE_BYTES,
         };
-        // Old records say nothing about how the partition is written now.
+        // Ignore empty responses, and responses during catch-up: old records say nothing about the
+        // size of the partition's current writes.
         if self.is_catching_up || response.bytes == 0 {
             return;
         }
@@ -74,7 +77,8 @@ mod tests {
 
     #[test]
     fn a_follower_changes_its_fetcher_rarely() {
-        // One response every four seconds, and the class after each.
+        // Each row has one letter per fetch response, four seconds apart, and the fetch class after
+        // each response (`B` for bulk, `.` for small).
         for (name, responses, classes) in [
             ("small writes", "ss-s", "...."),
             ("many small writes at once", "mmm", "..."),

@@ -232,8 +232,9 @@ impl Follower {
         self.phase == Phase::Truncating
     }
 
-    /// Returns whether the log was found to have another history than the leader's. Whatever is
-    /// truncated from it may then have been committed.
+    /// Returns whether the log was found to hold different records from the leader's under the same
+    /// leader epoch, as after a restore from a disk snapshot. Records truncated from such a log may
+    /// have been committed.
     #[must_use]
     pub fn has_other_history(&self) -> bool {
         self.history == History::Differs
@@ -326,8 +327,8 @@ impl Follower {
             return TruncationAction::None; // This duplicates a response that was already handled.
         }
         if log.latest_epoch > Some(self.leader_epoch) {
-            // The log has a leader epoch that the controllers have not started yet, so its latest
-            // records come from another history of the cluster.
+            // The log has a leader epoch that the controllers have not started yet. So its latest
+            // records were written before the cluster was restored to an earlier state.
             let end = own_end_of(self.leader_epoch).map_or(log.log_start, |(_, end)| end);
             return self.on_other_history(end, log);
         }
@@ -335,8 +336,9 @@ impl Follower {
         self.truncation_by_epochs(response, log, own_end_of)
     }
 
-    /// Handles proof that the leader epochs from offset `start` on are of another history. The
-    /// earlier ones are then checked in the same way.
+    /// Handles proof that the records from offset `start` on are not the leader's, whatever their
+    /// leader epochs say. Returns how to truncate them. The remaining log is then checked against
+    /// the leader's again.
     pub fn on_other_history(&mut self, start: Offset, log: &LogView) -> TruncationAction {
         self.generation += 1;
         (self.phase, self.history) = (Phase::Truncating, History::Differs);
@@ -346,7 +348,8 @@ impl Follower {
         }
     }
 
-    /// Ends the comparison, because the last batches are equal or cannot be compared.
+    /// Ends the comparison of this log's last batch with the leader's copy, because the two are
+    /// equal or cannot be compared.
     pub fn on_same_history(&mut self) {
         self.generation += 1;
         self.history = History::Same;
@@ -429,7 +432,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 TruncationAction::Restart(start)
             }
-            // The leader no longer has the batch to compare on its disk.
+            // The leader no longer has its copy of this log's last batch on disk, so skip the
+            // comparison.
             FetchFailure::OutOfRange {
                 leader_log_start: Some(start),
             } if start == log.log_end && self.must_compare(log) => {

@@ -1,7 +1,9 @@
-//! Checks that a follower's log continues into its leader's, where leader epochs cannot show it.
+//! Checks that a follower's log is a prefix of its leader's log, in the cases that comparing leader
+//! epochs cannot detect.
 //!
-//! A disk snapshot can be older than the tombstones that the leader has removed. Snapshots of
-//! several machines can also make a cluster use a leader epoch twice, for different records.
+//! A follower that is restored from a disk snapshot may have missed tombstones that the leader has
+//! since compacted away. Restoring several machines from snapshots can also make a cluster use a
+//! leader epoch twice, for different records.
 
 use kuorum_protocol::record::{BatchView, batches};
 use kuorum_protocol::{BrokerId, Offset};
@@ -9,7 +11,7 @@ use kuorum_protocol::{BrokerId, Offset};
 use crate::follower::LogView;
 
 /// The leader that a follower copies from, and how far compaction has removed tombstones and
-/// markers from its log.
+/// markers from that leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     pub leader: BrokerId,
@@ -28,9 +30,10 @@ impl Source {
     }
 
     /// Whether `log` must be fetched again from the start instead of being extended with `records`.
-    /// The log may hold records whose tombstone or marker the leader has already removed. A log
-    /// that `began` empty at this source holds no such records, because the source removed them
-    /// before their tombstones and markers.
+    /// The log may hold records whose tombstone or marker the leader has already removed. `began`
+    /// is the source that the log was copying from when it was last empty. If that is this source,
+    /// the log holds no such records, because the leader removed them before their tombstones and
+    /// markers.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(FollowerSkipsPurges => false))]
     pub fn outdates(self, log: &LogView, began: Option<Self>, records: &[u8]) -> bool {
@@ -40,8 +43,8 @@ impl Source {
     }
 }
 
-/// Whether two replicas' batches at one offset prove that the logs have different histories. A batch
-/// that compaction or a repair has rewritten proves nothing.
+/// Whether two replicas' batches at one offset prove that the logs have diverged. A batch that
+/// compaction or a repair has rewritten proves nothing.
 #[must_use]
 #[cfg_attr(feature = "mutations", without(EpochsProveHistory => false))]
 pub fn differ(own: &BatchView<'_>, leaders: &BatchView<'_>) -> bool {

@@ -2,8 +2,9 @@
 //! deposed, and while a change of leader is planned. To hold a write is to delay it. An `acks=1`
 //! write is acknowledged when only the leader has it, so the next leader could lack the write.
 //!
-//! Invariant: a partition that was reported to the controller stays held until this broker has
-//! applied the outcome of the election, or until no controller has answered for [`OUTAGE_WAIT`].
+//! Invariant: once this broker has reported a partition's possible next leaders to the controller,
+//! the partition's writes stay held until this broker has applied the outcome of the election, or
+//! until no controller has answered for [`OUTAGE_WAIT`].
 
 #[cfg(test)]
 mod tests;
@@ -15,27 +16,30 @@ use kuorum_metadata::rpc::HeartbeatReply;
 use kuorum_metadata::rpc::hold::{HoldReport, HoldRequest, HoldRequestId, Successors};
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 
-/// How long a broker whose session may have lapsed waits for a controller. After that, the
-/// controllers are more likely down than electing, and writes go on.
+/// How long a broker whose controller session may have expired delays `acks=1` writes while no
+/// controller answers. After this time, the controllers are more likely to be down than electing
+/// new leaders, so writes resume.
 pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
-/// How long after the start of a hold the waiting writes are refused. This exceeds [`OUTAGE_WAIT`],
-/// so that an outage of the controllers causes no refused writes.
+/// How long after a broker begins to delay `acks=1` writes it refuses the waiting ones. This
+/// exceeds [`OUTAGE_WAIT`], so that an outage of the controllers causes no refused writes.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
-/// How often [`Holds::tick`] is due while the session may have lapsed.
+/// How often [`Holds::tick`] is due while the broker's session with the controller may have
+/// expired.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// A longer gap between two ticks means that the process was paused, and could not ask a
-/// controller.
+/// A gap longer than this between two calls of `tick` means that the process was paused, and could
+/// not contact a controller.
 const MAX_TICK_GAP: Duration = Duration::from_secs(1);
 
 type Key = (TopicId, PartitionIndex);
 
-/// The holds of one broker process.
+/// Tracks the partitions whose `acks=1` writes this broker is holding (delaying), because their
+/// leader may be changing.
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
     session: Session,
     /// Set from when a heartbeat reply says that this broker is fenced until the replicas have
-    /// applied that change. Has the metadata offset to wait for, and the time at which the hold
-    /// began.
+    /// applied that change. Contains the metadata offset to wait for, and the time since which
+    /// `acks=1` writes have been delayed.
     fenced: Option<(i64, Monotonic)>,
     planned: BTreeMap<Key, Planned>,
     request: Option<HoldRequestId>,
@@ -45,7 +49,7 @@ pub struct Holds {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Session {
-    /// No controller has stated a session timeout. Older ones never do.
+    /// No controller has stated a session timeout. Controllers of older releases never do.
     #[default]
     Unknown,
     /// The controller cannot fence this broker for missed heartbeats before `until`.
@@ -59,15 +63,18 @@ enum Session {
 #[derive(Clone, Debug)]
 struct Planned {
     since: Monotonic,
-    /// The request that began this hold.
+    /// The controller's request that made this broker start delaying the partition's `acks=1`
+    /// writes.
     began_by: HoldRequestId,
-    /// Set once the controller no longer asks for the hold: the metadata offset that ends it.
+    /// Set once the controller no longer asks to delay the partition's writes. They resume when the
+    /// replicas have applied the metadata up to this offset.
     ends_at: Option<i64>,
     successors: Option<Successors>,
 }
 
 impl Holds {
-    /// Returns since when the `acks=1` writes to a partition are held, if they are.
+    /// Returns since when the `acks=1` writes to a partition have been delayed, or `None` if they
+    /// may be appended.
     #[must_use]
     pub fn held_since(&self, key: Key, now: Monotonic) -> Option<Monotonic> {
         let planned = (self.planned.get(&key)).filter(|_| self.session != Session::Outage);
@@ -103,8 +110,8 @@ impl Holds {
             self.fenced = Some((request.metadata_offset, since));
         }
         if self.session == Session::Outage {
-            // Writes were acknowledged during the controllers' outage, so the successors found
-            // earlier may lack records. Start the planned holds again.
+            // Writes were acknowledged during the controllers' outage, so the replicas chosen
+            // earlier as possible next leaders may lack records. Restart each planned handover.
             for planned in self.planned.values_mut() {
                 (planned.since, planned.began_by, planned.successors) = (now, request.id, None);
             }
@@ -136,8 +143,8 @@ impl Holds {
         }
     }
 
-    /// Notes that the replicas have applied the metadata up to `offset`. Returns whether that ended
-    /// a hold.
+    /// Notes that the replicas have applied the metadata up to `offset`. Returns whether any
+    /// delayed `acks=1` writes may resume as a result.
     #[cfg_attr(feature = "mutations", without(HoldEndsBeforeMetadata => let offset = i64::MAX))]
     pub fn on_applied(&mut self, offset: i64) -> bool {
         self.applied = offset;
@@ -147,7 +154,8 @@ impl Holds {
         knows_fencing || self.planned.len() < before
     }
 
-    /// Measures how long no controller has answered. Returns whether that ended the holds.
+    /// Updates how long no controller has answered. Returns whether that time has just reached
+    /// `OUTAGE_WAIT`, so that the delayed `acks=1` writes may resume.
     pub fn tick(&mut self, now: Monotonic) -> bool {
         let since = match self.session {
             Session::Valid { until } if now >= until => now,
@@ -164,7 +172,7 @@ impl Holds {
         true
     }
 
-    /// Returns when [`Self::tick`] is due, unless a reply arrives first.
+    /// Returns when [`Self::tick`] is due, unless a heartbeat reply arrives first.
     #[must_use]
     pub fn next_tick(&self) -> Option<Monotonic> {
         match self.session {
@@ -174,8 +182,8 @@ impl Holds {
         }
     }
 
-    /// Returns the partitions whose successors the controller waits for, each with the request that
-    /// began its hold.
+    /// Returns the partitions for which the controller is waiting to learn the possible next
+    /// leaders. Each comes with the controller's request that began delaying its writes.
     pub fn awaited(&self) -> impl Iterator<Item = (Key, HoldRequestId)> + '_ {
         (self.open_holds()).map(|(key, planned)| (*key, planned.began_by))
     }
@@ -188,9 +196,9 @@ impl Holds {
         in_force.filter(|(_, planned)| planned.ends_at.is_none())
     }
 
-    /// Stores the successors that were found for an item of [`Self::awaited`]. The successors are
-    /// dropped if that hold has ended since, because more writes may have been acknowledged.
-    /// Returns whether the next report has changed.
+    /// Stores the possible next leaders (`successors`) for an item of [`Self::awaited`]. They are
+    /// ignored if the partition's writes have resumed since, because more writes may have been
+    /// acknowledged. Returns whether the next heartbeat's report has changed.
     pub fn set_successors(&mut self, item: (Key, HoldRequestId), successors: Successors) -> bool {
         let (key, began_by) = item;
         let planned = self.planned.get_mut(&key);
@@ -203,7 +211,8 @@ impl Holds {
         is_news
     }
 
-    /// Returns what the next heartbeat reports.
+    /// Returns what the next heartbeat tells the controller about the partitions whose `acks=1`
+    /// writes are delayed.
     #[must_use]
     pub fn report(&self) -> HoldReport {
         let mut report = HoldReport {
@@ -220,13 +229,13 @@ impl Holds {
     }
 }
 
-/// Returns the time at which to refuse a write to a partition that has been held `since` the given
-/// time.
+/// Returns the time at which to refuse an `acks=1` write to a partition whose writes have been
+/// delayed `since` the given time.
 ///
-/// The wait is counted from the start of the hold, so that the requests that queue on a connection
-/// do not each wait in turn. The wait ends before the request's `timeout`, after which a client
-/// would send the batch again and both copies could be appended. Clients may leave that timeout at
-/// zero.
+/// The wait is counted from `since`, not from the write's arrival, so that the requests that queue
+/// on a connection do not each wait in turn. The wait ends before the request's `timeout`, after
+/// which a client would send the batch again and both copies could be appended. Clients may leave
+/// that timeout at zero.
 #[must_use]
 pub fn refuse_at(since: Monotonic, timeout: Duration) -> Monotonic {
     match timeout.is_zero() {

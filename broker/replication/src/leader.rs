@@ -91,8 +91,8 @@ pub struct Leader {
     stall: StallWatch,
     /// Whether, at the last tick, an unanswered proposal kept a lagging follower from being removed.
     is_shrink_blocked: bool,
-    /// The in-sync followers that this broker cannot reach, until they fetch or the controller
-    /// responds.
+    /// The in-sync followers that this broker cannot reach. A follower stays listed until it
+    /// fetches or the controller responds.
     unreachable: Replicas,
     /// Set when this broker needs the controller to confirm that it is still the leader. The
     /// confirmation is obtained when the controller accepts the ISR proposal with this sequence
@@ -600,8 +600,9 @@ impl Leader {
             leaving.len() + 1 == isr.len() && (2..=isr.len()).contains(&self.min_isr());
         let stalled_at = match self.stall.cause(self.settings.replica_lag_time_max, now) {
             LagCause::Stall if stops_writes => Some(self.high_watermark),
-            // It is not yet known whether the leader is stalled. Shrinking now would leave no
-            // in-sync follower to hand leadership to, so wait for the next check.
+            // It is not yet known whether the leader is at fault for its followers' lag. Shrinking
+            // the ISR now would leave no in-sync follower to hand leadership to, so wait for the
+            // next check.
             LagCause::Unknown if stops_writes => return None,
             _ => None,
         };

@@ -2,7 +2,8 @@
 //!
 //! All such work runs in the first part of each second, and pauses for the rest. Comparing the
 //! latency of acknowledged writes in the two parts gives the delay that the work causes. That delay
-//! hardly depends on how long the work runs, so the share computed from it does not oscillate.
+//! hardly depends on how long the work runs, so the work's share of each second, which is computed
+//! from the delay, does not oscillate.
 //!
 //! Invariant: work never gets less than [`Share::MIN`] of a second, whatever the clocks say.
 
@@ -14,16 +15,20 @@ use std::time::Duration;
 
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
-/// Periods follow the wall clock, so that all brokers pause at the same time.
+/// The length of a period, in which background work first runs and then pauses. Periods follow the
+/// wall clock, so that all brokers pause at the same time.
 const PERIOD_MS: i64 = 1_000;
-/// One period in this many is a probe: background work gets its minimum share, so that the latency
-/// of undisturbed writes can be measured.
+/// In one of every `PROBE_EVERY` periods, background work runs for only the minimum time, so that
+/// the latency of undisturbed writes can be measured.
 const PROBE_EVERY: i64 = 8;
-/// Writes count as undisturbed from this percentage of a period on, if work has paused in time.
+/// A write that begins after this percentage of a period counts as undisturbed by background work,
+/// if that work paused at least `DRAIN` percentage points earlier.
 const UNDISTURBED_FROM: u8 = 75;
-/// The percentage of a period that work in flight gets to finish after its pause has begun.
+/// The time that background I/O in flight is given to finish once a pause begins, as a percentage
+/// of a period.
 const DRAIN: u8 = 20;
-/// How many percentage points a share can rise in one period. It can fall at once.
+/// The most that background work's share of the time can rise in one period, in percentage points.
+/// The share can fall by any amount.
 const MAX_RISE: u8 = 10;
 /// Background work may raise the mean latency of writes by half, or by this much if that is more.
 const MIN_ALLOWED_DELAY: Duration = Duration::from_micros(500);
@@ -33,11 +38,11 @@ const IDLE_AFTER: Duration = Duration::from_secs(3);
 const HISTORY: usize = 3;
 /// How long a backlog is observed before its trend is judged.
 const TREND_WINDOW: Duration = Duration::from_secs(10);
-/// A transfer counts as stalled if a measurement window lasts this long, which happens only if
-/// nothing is transferred.
+/// A transfer counts as stalled if its rate measurement has been open this long, which happens only
+/// if no bytes are transferred.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// The shortest time over which a rate is measured. A shorter measurement would depend on how much
-/// of it fell into a pause.
+/// The shortest time over which a transfer rate is measured. A shorter measurement would depend on
+/// how much of it fell into a pause of background work.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// The percentage of each period in which background work may run.
@@ -61,15 +66,17 @@ impl Share {
         self.0
     }
 
-    /// Returns how long work must wait at `now`, if at all.
+    /// Returns how long background work must wait for the next period, or `None` if it may run at
+    /// `now`.
     #[must_use]
     pub fn pause(self, now: Timestamp) -> Option<Duration> {
         let left = PERIOD_MS - now.0.rem_euclid(PERIOD_MS);
         (phase(now) >= self.0).then(|| Duration::from_millis(left.unsigned_abs()))
     }
 
-    /// Returns the largest share that keeps the mean delay within its limit, given the latency of
-    /// writes while work runs and while it pauses.
+    /// Returns the largest share of time for background work that keeps the mean added write
+    /// latency within its limit. `disturbed` is the write latency while that work runs, and
+    /// `undisturbed` while it pauses.
     fn for_latencies(disturbed: Duration, undisturbed: Duration) -> Self {
         let allowed = MIN_ALLOWED_DELAY.max(undisturbed / 2);
         let delay = disturbed.saturating_sub(undisturbed).max(allowed);
@@ -87,7 +94,7 @@ fn period(at: Timestamp) -> i64 {
     at.0.div_euclid(PERIOD_MS)
 }
 
-/// Returns the percentage of its period that has passed.
+/// Returns how much of the current pacing period has passed at the time `at`, as a percentage.
 fn phase(at: Timestamp) -> u8 {
     (at.0.rem_euclid(PERIOD_MS) * 100 / PERIOD_MS) as u8
 }
@@ -98,7 +105,8 @@ fn phase(at: Timestamp) -> u8 {
 struct Latency {
     total: Duration,
     writes: u32,
-    /// The means of the latest periods that had such writes.
+    /// The mean write latency in each of the latest periods that recorded a write here, newest
+    /// first.
     means: VecDeque<Duration>,
 }
 
@@ -108,7 +116,8 @@ impl Latency {
         self.writes = self.writes.saturating_add(1);
     }
 
-    /// Ends a period, and returns the median of the means, or zero if there was never a write.
+    /// Ends a period, and returns the median of the recent periods' mean latencies, or zero if
+    /// there was never a write.
     fn end_period(&mut self) -> Duration {
         if let Some(mean) = self.total.checked_div(self.writes) {
             self.means.truncate(HISTORY - 1);
@@ -152,7 +161,7 @@ impl DiskPacer {
         self.last_write.is_some_and(|at| now.since(at) < IDLE_AFTER)
     }
 
-    /// Returns the share of the current period.
+    /// Returns the percentage of the current period in which background work may run.
     pub fn share(&mut self, now: Now) -> Share {
         // A thread that read the clock just before a period ended must not bring that period back.
         if !(self.period - 1..=self.period).contains(&period(now.wall)) {
@@ -186,10 +195,10 @@ pub struct CatchUp {
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     remaining: u64,
-    /// When the measurement window began, and the bytes that remained then. The first transfer
-    /// begins a window.
+    /// When the current window for measuring progress began, and the bytes that remained then.
+    /// `None` until the first transfer.
     window: Option<(Monotonic, u64)>,
-    /// The bytes transferred in the window.
+    /// The bytes transferred since the current measurement window began.
     transferred: u64,
     is_behind: bool,
 }
@@ -226,9 +235,9 @@ impl Progress {
         previous.cast_signed() - self.remaining.cast_signed()
     }
 
-    /// Whether the source has grown by more than half of the bytes transferred in a window. The
-    /// transfer is then no longer paced until it ends, because pacing would make it fall behind
-    /// again.
+    /// Whether the source has grown by more than half of the bytes transferred in one measurement
+    /// window. The transfer is then no longer throttled until it ends, because throttling would
+    /// make it fall behind again.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.is_behind
@@ -244,16 +253,18 @@ impl Progress {
 /// that have finished count too, because the remaining replicas take over their bandwidth.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GainRate {
-    /// When the previous and the current window began, and the bytes gained since then.
+    /// The previous and the current measurement window. Each has its start time, and the bytes by
+    /// which the lag has shrunk since then.
     windows: Option<[(Monotonic, i64); 2]>,
 }
 
 impl GainRate {
-    /// Records a result of [`Progress::advance`].
+    /// Records that a replica's lag has shrunk by `gained` bytes, as returned by
+    /// [`Progress::advance`].
     pub fn record(&mut self, gained: i64, now: Monotonic) {
         let windows = self.windows.get_or_insert([(now, 0); 2]);
-        // A tight throttle may allow less than one batch in a window, so a window does not end
-        // until some bytes have been gained.
+        // A tight throttle may allow less than one batch in a measurement window, so a window does
+        // not end until the lag has changed.
         if gained == 0 {
             return;
         }
@@ -266,7 +277,8 @@ impl GainRate {
         };
     }
 
-    /// Returns by how many bytes a second the remainder has lately shrunk, once that is known.
+    /// Returns the recent rate at which the replicas' lag shrinks, in bytes per second, or `None`
+    /// if it is not known yet.
     #[must_use]
     pub fn per_second(&self, now: Monotonic) -> Option<i64> {
         let [(began, gained), current] = self.windows?;

@@ -8,12 +8,12 @@ use kuorum_protocol::Monotonic;
 /// Why no in-sync follower keeps up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LagCause {
-    /// Records have waited for the whole lag time, and no follower's offset has advanced.
+    /// Records have waited for `replica.lag.time.max.ms`, and no follower's offset has advanced.
     Stall,
     /// A follower has advanced although it lags.
     Overload,
     /// Neither a stall nor an overload is evident yet. A follower can begin to lag before records
-    /// have waited for the whole lag time.
+    /// have waited for `replica.lag.time.max.ms`.
     Unknown,
 }
 

@@ -10,12 +10,13 @@ pub struct SchemaRef {
     pub(crate) id: SchemaId,
     /// The bytes have the size of a long or a UUID, or the id is higher than registries count.
     pub(crate) is_doubtful: bool,
-    /// The bytes have the size of a long or a UUID, so a successful decoding proves nothing.
+    /// Whether the record's bytes have the size of a plain long or UUID. They may then decode
+    /// successfully without having been written with a schema.
     pub(crate) is_ambiguous: bool,
 }
 
 impl SchemaRef {
-    /// Whether the data could as well be a long or a UUID.
+    /// Whether the data could be a plain long or UUID that only appears to start with a schema id.
     pub fn is_ambiguous(self) -> bool {
         self.is_ambiguous
     }

@@ -32,7 +32,8 @@ impl<'a> Json<'a> {
         Self { out, left }
     }
 
-    /// Calls `write` with `false`, and if the result is too large, starts again with `true`.
+    /// Calls `write` with `false`. If the JSON is too large, discards it and calls `write` with
+    /// `true`, which asks for a shorter form.
     pub(crate) fn or_shorter(
         &mut self,
         mut write: impl FnMut(&mut Self, bool) -> Written,

@@ -17,7 +17,8 @@ pub(crate) fn title(schema: &str) -> Option<String> {
     (title.len() <= MAX_TITLE_BYTES).then_some(title)
 }
 
-/// Returns JSON text as a decoded record would have it, or `None` if it is not JSON.
+/// Returns `text` in the compact JSON form that decoded records use, or `None` if `text` is not
+/// JSON.
 pub fn compact_json(text: &[u8]) -> Option<Vec<u8>> {
     let mut compact = Vec::new();
     decode(text, &mut Json::new(&mut compact, text.len())).ok()?;

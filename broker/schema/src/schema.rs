@@ -39,7 +39,8 @@ impl Source {
 #[derive(Debug)]
 pub struct Schema {
     decoder: Decoder,
-    /// The subjects that have this schema. They are fetched only for ambiguous data.
+    /// The subjects under which this schema is registered. They are fetched only for data that
+    /// could also be a plain long or UUID.
     pub(crate) subjects: Option<Vec<String>>,
 }
 

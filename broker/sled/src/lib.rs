@@ -53,7 +53,7 @@ impl Database {
     /// seconds for a previous user to release it.
     ///
     /// # Errors
-    /// If it is still open elsewhere, or it cannot be read or synced.
+    /// If the database is still open elsewhere, or cannot be read or synced.
     pub fn open(path: &Path, config: sled::Config) -> sled::Result<Self> {
         files::create_directory(path)?;
         lock::wait_until_released(path, std::thread::sleep)?;

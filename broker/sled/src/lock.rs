@@ -20,7 +20,8 @@ pub(crate) fn wait_until_released(path: &Path, mut sleep: impl FnMut(Duration)) 
     let mut waited = Duration::ZERO;
     loop {
         match log.try_lock() {
-            // Closing the file would not release the lock if a child process has inherited it.
+            // Unlock explicitly: closing the file would not release the lock if a child process has
+            // inherited the descriptor.
             Ok(()) => return log.unlock(),
             Err(TryLockError::Error(error)) => return Err(error),
             Err(TryLockError::WouldBlock) if waited >= TIMEOUT => {

@@ -1,8 +1,9 @@
 //! Log errors, grouped by how the caller can handle them.
 //!
-//! Invariant: an I/O error that reaches a log is never retried. It becomes a [`StorageFailure`] that
-//! every later call in that log directory returns. A shortage is waited out before it gets here
-//! (`disk/shortage.rs`), and an unreadable block is not an error but damage (`disk/bad_blocks.rs`).
+//! Invariant: an I/O error that reaches a log is never retried. It becomes a [`StorageFailure`]
+//! that every later call in that log directory returns. A lack of descriptors, memory or space is
+//! waited out before it reaches the log (`disk/shortage.rs`), and an unreadable block is not an
+//! error but damage (`disk/bad_blocks.rs`).
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, Sequence};
 use rustix::io::Errno;
 use thiserror::Error;
 
-/// An I/O error. In the files of a log or a log directory, it takes that directory offline.
+/// An I/O error. If it occurs in the files of a log or a log directory, it takes that log directory
+/// offline.
 #[derive(Clone, Debug, Error)]
 #[error("{what} in {path}: {cause}")]
 pub struct StorageFailure {

@@ -65,8 +65,8 @@ pub trait Flushable: Send + Sync + 'static {
 pub struct Flusher {
     /// One queue per log directory, so that a hung disk blocks only its own threads.
     queues: Vec<Arc<Queue>>,
-    /// One queue per log directory for its journal, whose commits must not wait behind the syncs of
-    /// large appends.
+    /// One queue per log directory for the commits of its write-ahead journal, which must not wait
+    /// behind the syncs of large appends.
     journals: Vec<Arc<Queue>>,
     /// One queue per log directory for flushes that no request waits for. Each queue runs one flush
     /// at a time, because many concurrent ones would fill the disk's queue and delay the syncs that

@@ -3,8 +3,9 @@
 //!
 //! The crate is synchronous, with no async runtime and no clock. All I/O goes through [`Dir`].
 //!
-//! Invariant: data is only durable after a flush that began after it was written. An I/O error
-//! that reaches a log takes its log directory offline. [`AnyDir`] first waits out shortages.
+//! Invariant: data is only durable after a flush that began after it was written. An I/O error that
+//! reaches a log takes its log directory offline. [`AnyDir`] first waits out any lack of file
+//! descriptors, memory or space.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

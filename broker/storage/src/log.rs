@@ -312,8 +312,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Like [`Self::fail_segment`], for an operation that has changed the log halfway. The log is
-    /// then inconsistent, so even a corruption error takes the log directory offline.
+    /// Like [`Self::fail_segment`], for an operation that failed after partly changing the log. The
+    /// log is then inconsistent, so even a corruption error takes the log directory offline.
     fn fail_halfway(&self, what: &'static str, error: SegmentError) -> LogError {
         match self.fail_segment(what, error) {
             damage @ LogError::Corrupt { .. } => self.fail(what, io::Error::other(damage)).into(),

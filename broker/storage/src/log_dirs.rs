@@ -556,8 +556,9 @@ impl<D: Dir> LogDirs<D> {
     }
 
     /// Chooses the log directory for a new log: the preferred one ([`Self::prefer`]), or else the
-    /// online one with the fewest partitions, avoiding hung and full disks. `planned` counts the logs
-    /// that a directory is about to get. Does no I/O, and returns `None` if no directory works.
+    /// online one with the fewest partitions, avoiding hung and full disks. `planned` counts the
+    /// logs that a directory is about to get. Does no I/O, and returns `None` if no directory
+    /// works.
     pub fn choose(
         &self,
         topic: &str,
@@ -599,8 +600,8 @@ impl<D: Dir> LogDirs<D> {
         Ok((directory, log))
     }
 
-    /// Creates a new partition's directory and opens its empty log. The log becomes durable with its
-    /// first flush ([`Log::is_named`]).
+    /// Creates a new partition's directory and opens its empty log. The log becomes durable with
+    /// its first flush ([`Log::is_named`]).
     ///
     /// # Errors
     /// `Storage`.
@@ -962,8 +963,8 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let Some(meta) = dir.read_file(META_PROPERTIES)? else {
         return Ok(Err(LogDirsError::Unformatted { path }));
     };
-    // Report an unreadable file as a disk error, which takes only this directory offline. Parsing
-    // it would give a wrong identity, which keeps the whole broker from starting.
+    // Report an unreadable `meta.properties` as a disk error, which takes only this directory
+    // offline. Parsing it would give a wrong identity, which keeps the whole broker from starting.
     crate::disk::bad_blocks::ensure_readable(&meta)?;
     let has_journal = has_journal_version(&String::from_utf8_lossy(&meta));
     let meta = match identity(path.clone(), &meta, cluster_id, node_id) {

@@ -114,7 +114,7 @@ impl Producer {
         self.batches.back().map(|batch| batch.last_sequence)
     }
 
-    /// Returns the remembered batch that `batch` is a retry of.
+    /// If `batch` is a retry of one of the producer's cached batches, returns that cached batch.
     fn original_of(&self, batch: &BatchView<'_>) -> Option<&ProducedBatch> {
         let sequences = (batch.base_sequence(), batch.last_sequence());
         let inherited = self.inherited.candidates(batch, self.last_sequence()?);

@@ -165,8 +165,9 @@ impl<D: Dir> Recoverer<'_, D> {
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Unreadable if known.recovery_point > Offset::ZERO => {
-                // The checkpoint may be stale, so also use the first segment, as `check_start`
-                // does. Otherwise one failed read would report deleted records as lost.
+                // The checkpointed log start may be stale, so also use the first segment's base
+                // offset, as `check_start` does. Otherwise one failed read would report deleted
+                // records as lost.
                 let first = bases(&entries).first().copied();
                 let start = known.log_start.max(first.unwrap_or_default());
                 START.write(dir, start)?;
@@ -341,7 +342,8 @@ impl<D: Dir> Recoverer<'_, D> {
         // start may be higher, but the segments in between are still needed to rebuild the producer
         // state.
         let deleted_below = self.marked_start.unwrap_or(log_start);
-        // A superseded file must not make the segment that supersedes it look deleted.
+        // First drop the superseded segments, whose offsets an earlier segment also holds.
+        // Otherwise that earlier segment could seem to end below the log start, and be deleted.
         let current = self.drop_superseded(&bases(entries))?;
         let mut bases = self.drop_below_start(&current, deleted_below)?;
         let names = entries.iter().filter_map(|entry| parse_name(&entry.name));

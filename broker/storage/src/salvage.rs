@@ -5,9 +5,9 @@
 //! Segments are hard-linked where possible, because truncation must not wait for gigabytes to be
 //! copied. The rest is copied within size and time bounds.
 //!
-//! Invariant: an item is created atomically, before the truncation. It holds whole, unmodified
-//! batches, and its metadata is in a separate file. The batches are contiguous, except in an item
-//! that is [`ACKNOWLEDGED_ALONE`].
+//! Invariant: a salvage item (the records kept from one truncation) is created atomically, before
+//! the truncation. It holds whole, unmodified batches, and its metadata is in a separate file. The
+//! batches are contiguous, except in an item marked with [`ACKNOWLEDGED_ALONE`].
 //!
 //! ```text
 //! <log directory>/salvage/<id>/item                      metadata: magic, version, JSON, CRC
@@ -39,9 +39,10 @@ pub use contents::{Contents, Mark, Skipped, Summary, Visit};
 /// The subdirectory of a log directory that holds salvaged items. An item is a copy of records that
 /// was saved before a truncation removed them.
 pub const SALVAGE: &str = "salvage";
-/// Text in a salvage item's cause that marks records which a deposed leader had acknowledged with
-/// `acks=1`. Such an item omits the batches of idempotent producers: those producers retry their
-/// batches, so replaying the item would duplicate them.
+/// The `cause` of a salvage item (a saved copy of truncated records) contains this text if a
+/// deposed leader had acknowledged the records with `acks=1`. Such an item omits the batches of
+/// idempotent producers: those producers retry their batches, so replaying the item would duplicate
+/// them.
 pub const ACKNOWLEDGED_ALONE: &str = "acknowledged with acks=1";
 /// The name of an item's metadata file.
 const ITEM: &str = "item";
@@ -158,7 +159,8 @@ impl Item {
         }
     }
 
-    /// Whether this item is [`ACKNOWLEDGED_ALONE`].
+    /// Whether these records were saved only because a leader had acknowledged them with `acks=1`.
+    /// See [`ACKNOWLEDGED_ALONE`].
     pub fn is_acknowledged_alone(&self) -> bool {
         self.cause.contains(ACKNOWLEDGED_ALONE)
     }
@@ -288,7 +290,8 @@ pub(crate) struct Source<'a, D: Dir> {
     pub(crate) end: Offset,
     /// Whether records may be copied. If false, only whole segments are saved, as hard links.
     pub(crate) may_copy: bool,
-    /// Whether to omit the batches of idempotent producers. No segment is linked then.
+    /// Whether to omit the batches of idempotent producers. If so, every segment is copied instead
+    /// of hard-linked.
     pub(crate) omits_idempotent: bool,
 }
 

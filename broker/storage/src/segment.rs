@@ -576,7 +576,7 @@ impl<D: Dir> Segment<D> {
             return Ok(());
         }
         if let Some(kept_as) = kept_as {
-            // Recovery gives a file with this suffix its final name.
+            // After a crash, recovery renames a file with the `SWAP` suffix to its final name.
             let swap = format!("{name}{SWAP}");
             dir.rename(&temporary, &swap)?;
             dir.sync()?;

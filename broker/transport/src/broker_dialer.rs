@@ -18,7 +18,7 @@ use crate::tcp::Dialing;
 /// The first version of ApiVersions that names its recipient (KIP-1242).
 const RECIPIENT_SINCE: i16 = 5;
 
-/// Opens connections that name their recipient.
+/// Opens connections to brokers, and checks that each connection reaches the intended broker.
 #[derive(Clone, Debug)]
 pub struct BrokerDialer {
     network: Arc<dyn Dialing>,
@@ -51,7 +51,8 @@ impl BrokerDialer {
             node_id: broker.0,
         };
         let response = connection.api_versions_at(RECIPIENT_SINCE, &request, deadline);
-        // Releases that do not know this version answer UNSUPPORTED_VERSION, and are trusted.
+        // Older brokers that do not know this version of ApiVersions answer UNSUPPORTED_VERSION,
+        // and are trusted.
         if ErrorCode::from(response.await?.error_code) == ErrorCode::RebootstrapRequired {
             let cause = format!("{address} leads to another broker than {broker}");
             return Err(CallError::Connect(Arc::new(io::Error::other(cause))));

@@ -31,7 +31,8 @@ struct Inner {
     wall: Wall,
     /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
     confirmed: AtomicI64,
-    /// The latest [`WallOrigin`] by which data may expire.
+    /// The limit on the time that is used to expire data, as a [`WallOrigin`] (a wall clock's
+    /// reading at monotonic time zero).
     expiry_limit: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]
@@ -93,8 +94,8 @@ impl Clock {
         self.inner.confirmed.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Keeps [`Self::earliest_now`] from getting ahead of `origin`. The caller must call this again
-    /// whenever the limit changes.
+    /// Keeps [`Self::earliest_now`] from getting ahead of the wall clock that `origin` describes.
+    /// The caller must call this again whenever the limit changes.
     pub fn limit_expiry(&self, origin: WallOrigin) {
         self.inner.expiry_limit.store(origin.0, Ordering::Relaxed);
     }

@@ -123,7 +123,8 @@ impl Watch {
         held.is_some_and(|shared| lock(&shared.waiting).closed.is_some())
     }
 
-    /// Returns when bytes last arrived, unless all the connection's handles have been dropped.
+    /// Returns when bytes last arrived on the connection, or `None` if all its handles have been
+    /// dropped.
     pub fn last_read(&self) -> Option<Instant> {
         let shared = self.0.upgrade()?;
         lock(&shared.waiting).last_read

@@ -65,7 +65,8 @@ impl Resolver {
         &SYSTEM
     }
 
-    /// Returns a separate resolver for probes, whose failed lookups are not reported as a problem.
+    /// Returns a separate resolver for probing addresses that this node does not depend on. Its
+    /// failed lookups are not reported as a health problem.
     pub(crate) fn for_probes() -> &'static Self {
         static PROBES: LazyLock<Resolver> = LazyLock::new(Resolver::of_system);
         &PROBES

@@ -20,8 +20,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::connection::{CallError, Connection};
 use crate::resolver::Resolver;
 
-/// How long [`connect`] lets a lookup run before it uses the last good answer. The old address may
-/// now belong to another broker, so a fresh answer is preferred if it comes quickly.
+/// How long [`connect`] lets a DNS lookup run before it uses the last successfully resolved
+/// address. The old address may now belong to another broker, so a fresh answer is preferred if it
+/// comes quickly.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// After rejecting a client, the server keeps reading and discarding its input for up to this long

@@ -17,8 +17,8 @@ use crate::error::{Cause, ErrorKind};
 pub const TRUNCATED: &str = "it is shorter than when it was written";
 pub const ABSENT: &str = "the store has no such object";
 const MISDIRECTED: &str = "check archive.region and archive.endpoint";
-/// The codes for an upload that did not arrive as it was sent. Without its checksum, the store
-/// would have kept the damaged object.
+/// The S3 error codes for an upload that was damaged in transit. Such an upload must not be retried
+/// without its checksum, because the store would then keep the damaged object.
 const DAMAGED_IN_TRANSIT: [&str; 5] = [
     "BadDigest",
     "IncompleteBody",
@@ -56,7 +56,7 @@ pub fn of_request(operation: Operation, error: &(dyn Error + 'static)) -> Cause 
 }
 
 /// Whether the store may have refused a request for having a checksum header, or for lacking one.
-/// Servers do not agree on a code for either.
+/// Servers do not agree on an error code for either case.
 pub fn may_concern_checksums(error: &(dyn Error + 'static)) -> bool {
     response(error).is_some_and(|(status, code)| {
         let kind = classify_response(status, code).kind;

@@ -68,7 +68,8 @@ pub fn open(
     }
     builder = match &config.endpoint {
         Some(endpoint) => builder.with_endpoint(endpoint),
-        // Amazon's certificates do not cover bucket names with dots.
+        // Put a bucket name with dots in the URL's path, because Amazon's TLS certificates do not
+        // cover it as a host name.
         None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
     };
     if sends_checksums {

@@ -13,8 +13,9 @@ use super::*;
 const KEY_ID: &str = "TESTKEYID";
 const SECRET: &str = "test-secret";
 
-/// Answers each request with `respond("METHOD QUERY")`, and reports that text and the body's size.
-/// `respond` also gets the word `checksum` if the request has such a header.
+/// Starts a mock S3 server that answers each request with `respond("METHOD QUERY")`. The returned
+/// channel receives that argument and the size of the request's body. The argument ends in
+/// `checksum` if the request has a checksum header.
 async fn serve(
     respond: impl Fn(&str) -> (u16, String) + Clone + Send + Sync + 'static,
 ) -> (Store, Receiver<(String, usize)>) {
@@ -164,7 +165,8 @@ async fn parts_have_equal_sizes_and_a_failed_or_dropped_upload_is_aborted() {
 
 #[tokio::test]
 async fn checksums_are_sent_unless_the_store_refuses_them() {
-    // Whether the store demands the header or refuses it, and the requests for two objects.
+    // Each row says whether the store demands the checksum header (or else refuses it), and how
+    // many requests it takes to upload two objects.
     for (demands, requests) in [(true, 2), (false, 3)] {
         let (store, received) = serve(move |request| match request.ends_with("checksum") {
             has_header if has_header == demands => (200, String::new()),

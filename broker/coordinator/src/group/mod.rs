@@ -71,8 +71,9 @@ pub struct Group<T> {
     /// As in Kafka, this lets a tool delete a group's offsets and still find the group when it goes
     /// on to delete the group itself.
     pub(crate) is_kept: bool,
-    /// When a group without offsets first had members, and the topics that they last subscribed to.
-    /// This is kept even after the loss of members that fail before their first commit.
+    /// Set while the group has no committed offsets: when it first had members, and the topics that
+    /// they last subscribed to. The value outlives the members, which may fail before their first
+    /// commit.
     pub(crate) uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 

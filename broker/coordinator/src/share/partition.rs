@@ -49,11 +49,11 @@ pub struct SharePartition {
     recheck_from: Option<Offset>,
     /// Where the next attempt to write dead letters starts.
     letters_from: Offset,
-    /// For each member of an ordered group whose locks have expired, the most records that it may
-    /// hold.
+    /// The maximum number of records that a member may have locked at one time. Only members of a
+    /// key-ordered group that have let a lock expire have an entry.
     member_limits: BTreeMap<Arc<str>, usize>,
-    /// How many more polls may go to records that are retried beyond the delivery limit, before the
-    /// other keys get a poll.
+    /// How many more consumer polls may be filled with a record that is being retried beyond the
+    /// delivery limit, before the records of other keys get a poll.
     retry_polls: u8,
     incidents: Incidents,
 }
@@ -187,8 +187,8 @@ impl SharePartition {
         }
     }
 
-    /// Whether `member` holds a record in its last delivery attempt, and so must get no other
-    /// record.
+    /// Whether `member` has locked a record that is on its last delivery attempt. The member must
+    /// then get no other record.
     pub fn holds_last_delivery(&self, member: &str) -> bool {
         let held = self.window.locked_by(member).next();
         held.is_some_and(|span| self.window.limit().is_last_delivery(span))

@@ -59,15 +59,15 @@ pub enum Ordering {
 /// What an ordered group does with a record that is rejected or reaches the delivery limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
-    /// The record holds back its key until an operator retries or skips it. A record that workers
-    /// have released is also retried after each backoff.
+    /// The failed record blocks the later records with its key until an operator retries or skips
+    /// it. If it failed because workers released it, it is also redelivered after each backoff.
     Block,
     /// The key continues, after the dead letter if the group has a topic for them.
     Skip,
 }
 
 impl ShareSettings {
-    /// Whether a failed record holds back its key.
+    /// Whether a failed record blocks the later records with the same key.
     pub fn blocks(&self) -> bool {
         self.ordering == Ordering::Key && self.on_failure == OnFailure::Block
     }

@@ -185,7 +185,8 @@ impl DeliveryState {
 }
 
 impl StateRange {
-    /// Whether the records have reached the delivery limit by being released, and are still retried.
+    /// Whether workers have released these records until they reached the delivery limit, and the
+    /// records are still being redelivered.
     pub fn is_retrying(&self, settings: &ShareSettings) -> bool {
         settings.blocks()
             && match self.state {
@@ -236,7 +237,8 @@ impl StateVersion {
 }
 
 impl StoredState {
-    /// Whether a dead letter is due, or will be once retention reaches a blocked record.
+    /// Whether any record must still be dead-lettered, either now or when retention reaches a
+    /// blocked record.
     pub fn owes_letters(&self, settings: &ShareSettings) -> bool {
         self.ranges.iter().any(|range| {
             let blocks = range.state == DeliveryState::Blocked || range.is_retrying(settings);

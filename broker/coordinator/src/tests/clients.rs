@@ -1,5 +1,5 @@
-//! Consumers of topic `t` in both protocols, which handle responses as the Java client does, or
-//! apply assignments as librdkafka does.
+//! Simulated consumers of topic `t`, for the classic and the KIP-848 group protocol. They handle
+//! responses as the Java client does, or apply assignments as librdkafka does.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,8 +35,9 @@ enum Next {
     Heartbeat,
 }
 
-/// How far librdkafka has come with its assignments. librdkafka begins an assignment, applies it
-/// when the application polls, and acknowledges it, all before it looks at a newer assignment.
+/// A simulated librdkafka client's progress in applying its assignments. librdkafka begins an
+/// assignment, applies it when the application polls, and acknowledges it, all before it looks at a
+/// newer assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Stages {
     begun: Option<BTreeSet<i32>>,

@@ -631,8 +631,8 @@ fn a_member_that_unsubscribes_while_it_revokes_is_told_at_once() {
 
 /// A member is given all four partitions, then another joins. Each row has the steps that follow,
 /// how many partitions the first member was last assigned, and whether the second member gets its
-/// two partitions. `beat` has no report. `none`, `half` and `all` are reports, with `!` in a full
-/// heartbeat.
+/// two partitions. `beat` is a heartbeat that does not list owned partitions. `none`, `half` and
+/// `all` are heartbeats that list that many of the four, and `!` marks a full heartbeat.
 #[test]
 fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
     for (steps, assigned, is_released) in [
@@ -655,7 +655,8 @@ fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
         ("none! wait none!", 2, false),
         ("none! wait none! none!", 2, true),
         ("none! beat wait beat none!", 4, false),
-        // librdkafka does not acknowledge the revocation of what it had not begun to take.
+        // librdkafka does not acknowledge the revocation of partitions that it never began to
+        // consume.
         ("beat beat wait beat", 4, false),
         ("beat beat wait beat beat beat wait beat", 2, false),
         ("all beat wait beat", 2, false),

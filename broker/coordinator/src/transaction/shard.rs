@@ -120,7 +120,8 @@ pub struct Shard<T> {
     paused_until: Option<Monotonic>,
     /// The topics that no further transaction may include, and until when.
     closed_topics: BTreeMap<String, Monotonic>,
-    /// The topics of all transactions in the log, including those that have ended.
+    /// The topics of all transactions in this coordinator's log, including transactions that have
+    /// ended.
     used_topics: BTreeSet<String>,
 }
 

@@ -1,8 +1,9 @@
-//! Decides which of the records that a leader acknowledged with `acks=1` are salvaged.
+//! Decides which records to salvage (copy aside for an operator to recover) among those that a
+//! leader acknowledged with `acks=1`.
 //!
 //! The end offset of these records is kept only in memory. A shutdown therefore salvages the
-//! uncommitted records, and the next process reads the end offset from the salvaged item and then
-//! deletes the item.
+//! uncommitted records, and the next process reads the end offset from the salvaged copy and then
+//! deletes the copy.
 
 use kuorum_protocol::{BrokerId, Now, Offset};
 use kuorum_storage::salvage::{Item, SalvageOutcome};
@@ -24,9 +25,9 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Tells a replica that a reassignment is removing which broker leads next. If that broker has
-    /// fetched every record that this replica acknowledged with `acks=1`,
-    /// [`Self::leave_permanently`] need not salvage those records.
+    /// Tells this replica, which a reassignment is removing, that `successor` is the next leader.
+    /// If the successor has fetched every record that this replica acknowledged with `acks=1`,
+    /// [`Self::leave_permanently`] need not copy those records aside.
     pub fn set_successor(&mut self, successor: Option<BrokerId>) {
         let has_all = match &self.role {
             Role::Leader(leader) => leader.followers().any(|(id, progress)| {
@@ -43,8 +44,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Salvages what this replica may have to truncate after its restart. The time limit counts from
-    /// `now`, when the shutdown began to close logs.
+    /// Salvages (copies aside) the records that this replica may have to truncate after its
+    /// restart. The time limit counts from `now`, when the shutdown began to close logs.
     ///
     /// # Errors
     /// `Storage`.
@@ -68,7 +69,7 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Restores the end offset of the records that an earlier process acknowledged with `acks=1`,
-    /// from a salvaged `item` whose records are still in the log.
+    /// from `item`, a copy of records that were set aside for recovery but are still in the log.
     pub(crate) fn recall_acknowledged_alone(&mut self, item: &Item) {
         if item.is_acknowledged_alone() {
             let end = item.complete.then_some(item.end_offset);

@@ -71,7 +71,7 @@ pub struct PlannedUpload {
     limits: RetentionLimits,
 }
 
-/// Whether the cleanup policy deletes, `retention.ms` and `retention.bytes`.
+/// Whether `cleanup.policy` includes `delete`, then `retention.ms`, then `retention.bytes`.
 type RetentionLimits = (bool, Option<i64>, Option<i64>);
 
 impl PlannedUpload {
@@ -353,7 +353,8 @@ impl<D: Dir, T> Partition<D, T> {
         (remote.tiered || settings.excluded).then(|| self.alter_archive(change))
     }
 
-    /// Returns the upload that is due. It drops the chunks that have expired by the time `expiry`.
+    /// Returns the next upload to the archive, if one is due. The upload also drops the archived
+    /// chunks that are past retention at the time `expiry`.
     pub fn plan_upload(&mut self, now: Now, expiry: Timestamp) -> Option<PlannedUpload> {
         let leader_epoch = self.archive_leader_epoch()?;
         if self.archived_end() < self.last_stable_offset() {

@@ -74,7 +74,8 @@ impl From<&ProduceError> for ErrorCode {
     fn from(error: &ProduceError) -> Self {
         match error {
             ProduceError::NotLeader(_) => Self::NotLeaderOrFollower,
-            // Every client retries after this error, and knows that nothing was appended.
+            // Every client retries after `NOT_ENOUGH_REPLICAS`, and knows that nothing was
+            // appended.
             ProduceError::NotEnoughReplicas | ProduceError::Held { .. } => Self::NotEnoughReplicas,
             ProduceError::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
             ProduceError::TimedOut => Self::RequestTimedOut,
@@ -92,8 +93,8 @@ impl From<&ProduceError> for ErrorCode {
             ProduceError::Refused(AppendError::OutOfOrderSequence { .. }) => {
                 Self::OutOfOrderSequenceNumber
             }
-            // After this error clients abort and get a new epoch. OUT_OF_ORDER_SEQUENCE_NUMBER
-            // would be fatal to librdkafka.
+            // After `UNKNOWN_PRODUCER_ID`, clients abort the transaction and get a new producer
+            // epoch. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to librdkafka.
             ProduceError::Refused(AppendError::ReusedSequence { .. }) => Self::UnknownProducerId,
             ProduceError::Refused(AppendError::InvalidProducerEpoch { .. }) => {
                 Self::InvalidProducerEpoch

@@ -148,7 +148,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.learn_log_start(fetched.log_start, now, fx);
     }
 
-    /// Adopts the leader's log start, capped at the high watermark, and lets the next fetch begin.
+    /// Adopts the leader's log start offset (`leaders`), capped at this replica's high watermark,
+    /// and lets the next fetch begin.
     pub(super) fn learn_log_start(&mut self, leaders: Offset, now: Now, fx: &mut Effects<T>) {
         let log_start = leaders.min(self.high_watermark);
         fx.replicas_changed |= log_start > self.log.start_offset();

@@ -1,7 +1,8 @@
 //! Applies the checks of [`kuorum_replication::history`] to a follower's log.
 //!
-//! Invariant: records that differ from the leader's at the same offset and leader epoch are
-//! salvaged. The files of an outdated log are kept until the log that replaces it has caught up.
+//! Invariant: records that differ from the leader's at the same offset and leader epoch are copied
+//! aside for recovery. If a log must be fetched again from the start, its old files are kept until
+//! the new log has caught up.
 
 use kuorum_protocol::record::batches;
 use kuorum_protocol::{Now, Offset};
@@ -14,7 +15,8 @@ use super::{Effects, Fetched, Partition, Role};
 use crate::LOGGER;
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Returns the offset below which tombstones and markers may be missing from this log.
+    /// Returns the offset below which compaction may have removed tombstones and transaction
+    /// markers from this log.
     pub(super) fn purged(&self) -> Offset {
         match self.is_compacted() {
             true => self.log.purged(),
@@ -27,9 +29,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.config().compact || self.log.cleaned() > self.log.start_offset()
     }
 
-    /// Returns the offset at which to fetch the last batch for comparison. The leader treats the
-    /// fetch offset as this log's end, so the offset must be the start of a batch, or the high
-    /// watermark could land inside a batch. Reads the disk.
+    /// Returns the offset at which to fetch this log's last batch from the leader, to compare the
+    /// two copies. The leader treats the fetch offset as this log's end, so the offset must be the
+    /// start of a batch, or the high watermark could land inside a batch. Reads the disk.
     pub(super) fn compared_offset(&self) -> Offset {
         let (end, last) = (self.log.end_offset(), self.log.end_offset().plus(-1));
         let bytes = self.log.read(last, end, 1, true).unwrap_or_default();
@@ -42,7 +44,7 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Handles the response to a fetch of the log's last batch. Reads the disk.
+    /// Compares this log's last batch with the leader's copy of it in `fetched`. Reads the disk.
     pub(super) fn compare_last_batch(&mut self, fetched: &Fetched, now: Now, fx: &mut Effects<T>) {
         let view = self.log_view();
         let last = view.log_end.plus(-1);
@@ -59,7 +61,8 @@ impl<D: Dir, T> Partition<D, T> {
             self.leaders_high_watermark = Some(fetched.high_watermark);
             return self.learn_log_start(fetched.log_start, now, fx);
         };
-        // A damaged batch cannot be compared, and is repaired from another replica.
+        // If the local batch is damaged, skip the comparison. The batch will be repaired from
+        // another replica.
         let own = self.log.read(last, view.log_end, 1, true);
         let own = own.unwrap_or_default();
         let own = batches(&own).next().and_then(Result::ok);

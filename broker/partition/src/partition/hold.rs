@@ -1,7 +1,9 @@
-//! A leader's part in holding `acks=1` writes: see [`kuorum_replication::hold`].
+//! A leader's part in holding (delaying) `acks=1` writes while its leadership may change: see
+//! [`kuorum_replication::hold`].
 //!
-//! Invariant: a write is checked, appended and noted under one lock. So once a hold has begun, the
-//! successors that a leader names have every record that it acknowledged.
+//! Invariant: one lock covers checking for a hold, appending the write and recording its end
+//! offset. So once a hold has begun, the replicas that the leader proposes as its successors have
+//! every record that it acknowledged.
 
 use kuorum_metadata::rpc::hold::Successors;
 use kuorum_protocol::{BrokerId, Monotonic, Offset};
@@ -12,26 +14,28 @@ use kuorum_storage::Dir;
 use super::{Partition, ProduceError};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Checks that an `acks=1` write need not wait. Call this after [`Self::admit`].
+    /// Checks that an `acks=1` write may be appended now, rather than delayed for a possible change
+    /// of leader. Call this after [`Self::admit`].
     ///
     /// # Errors
     /// `Held`.
     pub fn check_not_held(&self, holds: &Holds, now: Monotonic) -> Result<(), ProduceError> {
         let key = (self.identity.topic_id, self.identity.index);
         match holds.held_since(key, now) {
-            // A sole replica has no successor that could lack the write.
+            // With a single replica there is no need to delay the write: no other replica can
+            // become leader without it.
             Some(since) if self.known.replicas.len() > 1 => Err(ProduceError::Held { since }),
             _ => Ok(()),
         }
     }
 
-    /// Returns the replicas that have every record that was acknowledged with `acks=1`, as of the
-    /// leader epoch that this replica knows.
+    /// Returns the replicas that can become leader without losing a record that was acknowledged
+    /// with `acks=1`, as of the leader epoch that this replica knows.
     #[must_use]
     pub fn successors(&self) -> Successors {
         let me = self.identity.me;
-        // A replica that does not act as the leader serves no follower, so the followers cannot
-        // catch up, and all of them count as successors.
+        // If this replica is not acting as leader, followers cannot fetch from it and waiting for
+        // them is pointless. So every replica then counts as a possible next leader.
         let has_all = |replica: BrokerId| {
             (self.leader()).is_none_or(|leader| self.has_reached_handover(leader, replica))
         };
@@ -42,9 +46,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Whether `replica` has every record that a successor needs. Once the high watermark has
-    /// reached the handover offset, every replica counts, because a replica that lacks records
-    /// below the high watermark is never elected cleanly.
+    /// Whether `replica` has every record that the next leader needs, which are those below
+    /// `handover_offset`. Once the high watermark has reached that offset, every replica counts,
+    /// because a replica that lacks records below the high watermark is never elected cleanly.
     #[cfg_attr(feature = "mutations", without(HandoverIgnoresBacklog => true))]
     fn has_reached_handover(&self, leader: &Leader, replica: BrokerId) -> bool {
         let (mut followers, offset) = (leader.followers(), self.handover_offset(leader));
@@ -52,8 +56,9 @@ impl<D: Dir, T> Partition<D, T> {
             || followers.any(|(id, progress)| id == replica && progress.log_end() >= Some(offset))
     }
 
-    /// Returns the offset that a successor must reach. An earlier leader may have acknowledged any
-    /// of the records that were in the log when this leader was elected.
+    /// Returns the log end offset that a follower must reach to take over without losing `acks=1`
+    /// writes. An earlier leader may have acknowledged any of the records that were in the log when
+    /// this leader was elected.
     #[cfg_attr(feature = "mutations", without(
         HandoverIgnoresEarlierLeaders => self.acknowledged_alone.min(self.log.end_offset())
     ))]

@@ -34,13 +34,14 @@ pub struct Checkpoint {
 /// an outage of the share coordinators would fill the disks.
 const MAX_HOLD_WAIT: Duration = Duration::from_secs(5 * 60);
 
-/// See [`Partition::hold_retention`].
+/// The state that keeps retention from deleting failed share group records before they are
+/// dead-lettered. See [`Partition::hold_retention`].
 #[derive(Debug, Default)]
 pub(super) struct RetentionHold {
     from: Option<Offset>,
     wanted: Option<Offset>,
-    /// Since when it has been unknown which records have failed in share groups, if it is still
-    /// unknown.
+    /// When this broker began waiting to learn which records have failed in share groups. `None` if
+    /// it is not waiting.
     unknown_since: Option<Monotonic>,
 }
 
@@ -189,7 +190,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Like [`Self::begin_delete_expired`], with confirmed metadata, but also runs the jobs.
+    /// Like [`Self::begin_delete_expired`] with `is_confirmed` set, but also runs the planned jobs.
     pub fn delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
         self.log.check_times(now.wall);
         let deletion = self.begin_delete_expired(now, true, fx);
@@ -200,8 +201,9 @@ impl<D: Dir, T> Partition<D, T> {
     /// Plans the jobs that delete the segments below the high watermark that are past retention.
     /// Returns what they will delete.
     ///
-    /// Only a leader moves the log start, and only if the metadata `is_confirmed` to be no older than
-    /// `now`. Otherwise only the segments below the start are deleted.
+    /// Only a leader moves the log start, and only if `is_confirmed`, which means that its cluster
+    /// metadata is known to be no older than `now`. Otherwise only the segments below the log start
+    /// are deleted.
     pub fn begin_delete_expired(
         &mut self,
         now: Now,
@@ -216,8 +218,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.follow_committed_start();
         let has_waited = |since: &mut Monotonic| now.monotonic.since(*since) >= MAX_HOLD_WAIT;
         self.retention_hold.unknown_since.take_if(has_waited);
-        // The log start may instead be set by a mirror's source or by a committed metadata change.
-        // Retention does not move it then.
+        // Retention does not move the log start if a mirror's source cluster or a committed
+        // metadata change sets it.
         let moves_start = self.is_leader() && self.has_own_retention() && !self.commits_start();
         let until = match moves_start && is_confirmed {
             true if self.retention_hold.from.is_some() || self.is_retention_hold_unknown() => {
@@ -236,21 +238,22 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Makes retention keep the records from `from` on, which have failed in a share group and
-    /// await their dead letters. If the hold has stopped retention since the last call, returns the
+    /// Makes retention keep the records from `from` on, which have failed in a share group and must
+    /// still be dead-lettered. If this limit has stopped retention since the last call, returns the
     /// offset up to which retention wanted to delete.
     pub fn hold_retention(&mut self, from: Option<Offset>) -> Option<Offset> {
         self.retention_hold.from = from;
         self.retention_hold.wanted.take()
     }
 
-    /// Makes retention keep all records until [`Self::confirm_retention_hold`], because share groups
-    /// may have stored failures that this broker has not loaded.
+    /// Makes retention keep all records until [`Self::confirm_retention_hold`], because share
+    /// groups may have stored failures that this broker has not loaded.
     pub fn await_retention_hold(&mut self, now: Now) {
         self.retention_hold.unknown_since = Some(now.monotonic);
     }
 
-    /// Reports that [`Self::hold_retention`] covers the failures of all share groups.
+    /// Lets retention resume, because the offset given to [`Self::hold_retention`] now accounts for
+    /// the failed records of all share groups.
     pub fn confirm_retention_hold(&mut self) {
         self.retention_hold.unknown_since = None;
     }
@@ -261,7 +264,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.retention_hold.unknown_since.is_some()
     }
 
-    /// Returns how far retention may delete if the records below `wanted` have expired.
+    /// Returns the offset up to which retention may delete, given that the records below `wanted`
+    /// have expired. Failed share group records that must still be dead-lettered lower that offset.
     pub fn limit_retention(&mut self, wanted: Offset) -> Offset {
         if self.is_retention_hold_unknown() {
             return wanted.min(self.log_start());
@@ -293,9 +297,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// See [`kuorum_storage::Log::begin_purge`]. A replica that is behind keeps its deleted files
-    /// while there is room, because the files may hold its old log, which it is fetching again from
-    /// the start.
+    /// See [`kuorum_storage::Log::begin_purge`]. A replica that has not caught up keeps the files
+    /// of its deleted segments unless the disk `is_short` of space. It may be fetching its whole
+    /// log again, and those files may hold the old log.
     pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
         if !matches!(self.role, Role::Failed(_))
             && (is_short || self.has_caught_up())
@@ -348,8 +352,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Plans the splitting of the next segment from `from` on that compaction could take, if it is
-    /// larger than `max_bytes`.
+    /// Plans how to split the next compactable segment, at or after `from`, that is larger than
+    /// `max_bytes`.
     pub fn plan_split(&self, from: Offset, max_bytes: u64) -> Option<Split<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -565,8 +569,8 @@ impl<D: Dir, T> Partition<D, T> {
         failure
     }
 
-    /// Fails the replica in the same step as the error, so that nothing more is appended,
-    /// acknowledged or read (KAFKA-10778).
+    /// Marks the replica as failed as soon as a storage error occurs, so that nothing more is
+    /// appended, acknowledged or read (KAFKA-10778).
     pub(super) fn fail(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
             return;

@@ -35,9 +35,10 @@ pub struct Appended {
 pub enum ProducerHistory {
     /// The partition has had no other leader, so no earlier leader can have dropped a batch.
     NoEarlierLeader,
-    /// The log knows no sequence of the producer, and accepts any sequence.
+    /// The log has no sequence number for the producer, and accepts any.
     Unknown,
-    /// How many of the producer's remembered batches were appended in this leader's epoch.
+    /// The number of the producer's cached recent batches that were appended in the current leader
+    /// epoch.
     WroteHere(usize),
 }
 
@@ -115,9 +116,9 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Whether the log has all batches that the producer numbered before `batch`. For a
-    /// transactional batch the result is `false`, because the log cannot tell: an aborted
-    /// transaction may have used their sequences.
+    /// Whether the log has all of the producer's batches with sequence numbers before those of
+    /// `batch`. For a transactional batch the result is `false`, because the log cannot tell: an
+    /// aborted transaction may have used their sequences.
     pub fn has_predecessors_of(&self, batch: &BatchView<'_>) -> bool {
         !batch.is_transactional()
             && self.knows_sequence_of(batch.producer_id())

@@ -90,13 +90,14 @@ pub struct ReadOutcome {
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
-    /// Set for a replica outside the ISR that lacks records. The caller lowers the follower's share
-    /// of fetch time to what the leader's disk allows for background work.
+    /// Set for a replica outside the ISR that lacks records. The caller limits the percentage of
+    /// time in which that follower may fetch to what the leader's disk can spare.
     pub catch_up: Option<CatchUp>,
     /// The consumer should read from this follower instead. `records` is empty then.
     pub read_replica: Option<BrokerId>,
-    /// The consumer has read all available records, and this leader is cut off from the cluster.
-    /// Newer records may be on another leader, which the consumer looks for only after an error.
+    /// Whether the consumer has read all available records, and this leader is cut off from the
+    /// cluster. Newer records may be on another leader, which the consumer looks for only after an
+    /// error.
     pub is_cut_off: bool,
 }
 

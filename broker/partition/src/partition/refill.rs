@@ -1,8 +1,8 @@
 //! Refill: gives a replica that was restored from the archive the older records that only the
 //! archive has.
 //!
-//! Invariant: the replica serves and replicates throughout. The partition stops being tiered only
-//! once every replica has reported a log that begins at the log start.
+//! Invariant: the replica serves and replicates throughout. The partition stops reading from the
+//! archive only once every replica has reported a log that begins at the log start.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use kuorum_storage::{Dir, LogConfig, LogError};
 
 use super::{Effects, Partition, Role};
 
-/// The records that a replica lacks before its first segment.
+/// The archived records that a replica must download because they precede its first local segment.
 #[derive(Clone, Debug)]
 pub struct Refill {
     pub offsets: Range<Offset>,
@@ -33,8 +33,9 @@ impl Refill {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Returns what to download, unless the topic's settings allow those records to stay only in
-    /// the archive.
+    /// Returns the older records that this replica must download from the archive, if any. A topic
+    /// with `remote.storage.enable` needs none, because its old records may stay only in the
+    /// archive.
     #[must_use]
     pub fn plan_refill(&self) -> Option<Refill> {
         let remote = self.remote_log().filter(|log| log.has_remote_records())?;
@@ -51,11 +52,12 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Puts the downloaded records before the log. Returns `false` if they no longer fit. Blocks on
-    /// the disk.
+    /// Prepends the records downloaded from the archive (`prefix`) to the log. Returns `false` if
+    /// they no longer span the gap before the log's first segment. Blocks on the disk.
     ///
     /// # Errors
-    /// `Storage`. The replica goes on serving, unless the error was in its own files.
+    /// `Storage`. The replica goes on serving, unless the error was in the log's files rather than
+    /// the downloaded ones.
     pub fn finish_refill(
         &mut self,
         prefix: Prefix<D>,

@@ -733,8 +733,8 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     );
 }
 
-/// Another broker may lead by now, and consumers that have read everything might never refresh
-/// their metadata.
+/// An isolated leader may have been replaced. Without an error, a consumer that has read everything
+/// might never refresh its metadata and find the new leader.
 #[test]
 fn an_isolated_leader_marks_the_reads_of_consumers_that_have_caught_up() {
     let is_cut_off = |leader: &mut Replica, from| leader.read(consume(from)).unwrap().is_cut_off;
@@ -1152,8 +1152,8 @@ fn leader_with_salvage(salvages: bool) -> Replica {
     replica
 }
 
-/// Returns the offset ranges that the last step salvaged, each with whether the only reason was an
-/// `acks=1` acknowledgement.
+/// Returns the offset ranges that the replica's last operation salvaged (copied aside), each with
+/// whether the only reason was an `acks=1` acknowledgement.
 fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
     let item = |outcome: &SalvageOutcome| match outcome {
         SalvageOutcome::Kept(item) if item.complete => {

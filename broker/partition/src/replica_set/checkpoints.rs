@@ -1,7 +1,8 @@
 //! Writes the checkpoint files, from which the broker reads each log's offsets when it next starts.
 //!
-//! Invariant: a log directory has one checkpoint at a time. Recovery points and log start offsets
-//! are written together with the high watermarks, so that all three stay consistent.
+//! Invariant: only one thread at a time writes a log directory's checkpoint files. Recovery points
+//! and log start offsets are written together with the high watermarks, so that all three stay
+//! consistent.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ impl<S: Shell> ReplicaSet<S> {
     }
 
     /// Writes the producer snapshots that are due in `directory`, starting with those that shorten
-    /// recovery most. A log that has grown is due at least once per `interval`.
+    /// recovery most. A log that has grown gets a snapshot at least once per `interval`.
     pub fn snapshot_producers(&self, shell: &S, directory: DirectoryId, interval: Duration) {
         if !self.log_dirs.is_settled() || self.is_exhausted(directory) || self.hangs(directory) {
             return;
@@ -89,9 +90,10 @@ impl<S: Shell> ReplicaSet<S> {
         roots.any(|(known, dir)| known == directory && dir.space_level() == SpaceLevel::Exhausted)
     }
 
-    /// Does nothing until the controllers know which logs were found damaged at startup
-    /// (`LogDirs::settle`), because a new checkpoint would erase the evidence. A directory without
-    /// replicas gets its files too, which clears the entries of its former replicas.
+    /// Writes the checkpoint files of `directory`. Does nothing until the controllers know which
+    /// logs were found damaged at startup (`LogDirs::settle`), because a new checkpoint would erase
+    /// the evidence. A directory without replicas gets its files too, which clears the entries of
+    /// its former replicas.
     fn checkpoint_directory(&self, shell: &S, directory: DirectoryId) {
         let works = self.log_dirs.failure(directory).is_none() && !self.hangs(directory);
         if !works || !self.log_dirs.is_settled() {

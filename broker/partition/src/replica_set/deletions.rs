@@ -8,8 +8,8 @@ use super::{ReplicaSet, Shell};
 use crate::LOGGER;
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Completes the deletions in one log directory that are due by `now`. If its disk `is_short` of
-    /// space, no file waits for its delay. Blocks on the disk.
+    /// Completes the deletions in one log directory that are due by `now`. If its disk `is_short`
+    /// of space, files are removed without the usual deletion delay. Blocks on the disk.
     pub fn complete_deletions(&self, shell: &S, directory: DirectoryId, now: Now, is_short: bool) {
         if self.hangs(directory) || self.log_dirs.failure(directory).is_some() {
             return;

@@ -155,7 +155,7 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Deletes salvaged copies of records that are still in the log. Records are copied aside just
     /// before a truncation, so such a copy remains if, for example, the broker crashed between the
-    /// two steps. Returns the deleted items.
+    /// two steps. Returns the deleted copies.
     fn remove_untruncated_salvage(
         &self,
         found: &FoundLog<S::Dir>,

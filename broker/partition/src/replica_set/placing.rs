@@ -17,8 +17,8 @@ use crate::LOGGER;
 use crate::partition::{Effects, Partition};
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Chooses directories for the partitions that are assigned to this broker but have no replica.
-    /// If `delta` is given, only those that it lists as changed are considered.
+    /// Chooses directories for the partitions that are assigned to this broker but have no local
+    /// log yet. If `delta` is given, only those that it lists as changed are considered.
     pub(super) fn place_missing(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) {
         let mut placed = self.placed.lock();
         placed.retain(|_, directory| self.log_dirs.failure(*directory).is_none());
@@ -41,8 +41,8 @@ impl<S: Shell> ReplicaSet<S> {
                 continue;
             }
             let topic = topic.name.as_str();
-            // The records may still be in that directory, so do not create an empty log in another
-            // one (KAFKA-16234).
+            // The replica's assigned log directory may be offline and still hold its records, so do
+            // not create an empty log in another directory (KAFKA-16234).
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {
@@ -67,14 +67,15 @@ impl<S: Shell> ReplicaSet<S> {
         here.map(|(key, _)| *key).collect()
     }
 
-    /// Whether a directory has failed before it created its replicas. Applying the same change
-    /// again places those replicas in another directory.
+    /// Whether a log directory failed before the logs of the new replicas assigned to it were
+    /// created. Applying the metadata change again assigns those replicas to another directory.
     pub fn has_misplaced(&self) -> bool {
         let placed = self.placed.lock();
         (placed.values()).any(|directory| self.log_dirs.failure(*directory).is_some())
     }
 
-    /// Notes that `directory` is done with the replicas in `keys`.
+    /// Notes that `directory` has finished trying to create the logs for `keys`. If the directory
+    /// has failed, the replicas that it did not create stay pending.
     pub(super) fn finish_placing(&self, directory: DirectoryId, keys: &[Key]) {
         let has_failed = self.log_dirs.failure(directory).is_some();
         let mut placed = self.placed.lock();
@@ -85,7 +86,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Creates, in parallel, the logs of those of `keys` that `image` assigns to this broker.
+    /// Creates logs in `directory`, in parallel, for the partitions in `keys` that `image` assigns
+    /// to this broker.
     pub fn create_in(
         &self,
         shell: &S,

@@ -49,8 +49,8 @@ impl<S: Shell> ReplicaSet<S> {
     /// replicas, creates logs for new ones, and updates settings and roles. `delta` says what has
     /// changed since the previous image. Without it, every partition is processed.
     ///
-    /// This takes the log directories in turn. A caller that must not wait for a hung one runs
-    /// [`Self::prepare`] and [`Self::apply_in`] itself.
+    /// The log directories are processed one after another. A caller that must not wait for a hung
+    /// directory runs [`Self::prepare`] and [`Self::apply_in`] itself.
     pub fn apply(
         &self,
         shell: &S,
@@ -72,7 +72,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Does the part of a change that concerns all log directories. Only the first call does I/O.
+    /// Does the part of applying a metadata change that is common to all log directories. Only the
+    /// first call after startup does I/O.
     pub fn prepare(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) {
         self.log_dirs
             .set_checksums(image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL);
@@ -85,9 +86,10 @@ impl<S: Shell> ReplicaSet<S> {
         self.place_missing(image, delta);
     }
 
-    /// Applies a [prepared](Self::prepare) change to the replicas in one log directory, and creates
-    /// those that were [placed](Self::placed_in) there. On a hung disk this call only updates
-    /// existing replicas, so the whole image must be applied again once the disk responds.
+    /// Applies a [prepared](Self::prepare) metadata change to the replicas in one log directory,
+    /// and creates the new replicas that were [placed](Self::placed_in) there. On a hung disk this
+    /// call only updates existing replicas, so the whole image must be applied again once the disk
+    /// responds.
     pub fn apply_in(
         &self,
         shell: &S,

@@ -13,8 +13,8 @@ message! {
         topic_names: Vec<String> [..=5],
         /// The request timeout, in milliseconds.
         timeout_ms: i32 [1..],
-        /// Kuorum's own field: whether archived topics are kept, instead of deleted, if their last
-        /// restore point cannot be created.
+        /// Kuorum's own field: if true, an archived topic is not deleted when its final restore
+        /// point cannot be created.
         require_point: bool [4..] tag 19317,
     }
 

@@ -135,8 +135,8 @@ message! {
         /// Kuorum's own field, for followers only: the offset below which compaction may have
         /// removed tombstones and transaction markers. The tag is far above those that Kafka uses.
         purged_offset: i64 [12..] tag 19317,
-        /// Kuorum's own field, for followers outside the ISR: about how many bytes the leader has
-        /// from the fetch offset on.
+        /// Kuorum's own field, for followers outside the ISR: approximately how many bytes the
+        /// leader has from the fetch offset on.
         remaining_bytes: i64 [12..] tag 19318,
         /// Kuorum's own field: the percentage of the time in which a follower outside the ISR may
         /// fetch, or 0 if the follower must not be slowed down.

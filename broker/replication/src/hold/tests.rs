@@ -5,19 +5,22 @@ use Step::{Applied, At, Fenced, Found, Free, Held, OlderReply, Reply, Reported, 
 
 const KEY: Key = (TopicId::ZERO, 0);
 
-/// Times are in milliseconds, and the session lasts 2,000.
+/// One step of a test scenario. Times are in milliseconds, and the broker's session timeout is
+/// 2,000 ms.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// Time passes while the process is paused.
     At(u64),
     /// Time passes, and the timer runs.
     RunUntil(u64),
-    /// A reply with this metadata offset, and whether it asks for the hold.
+    /// A heartbeat reply arrives with this metadata offset. The flag says whether it asks the
+    /// broker to delay `acks=1` writes.
     Reply(i64, bool),
     Fenced(i64),
     OlderReply,
     Applied(i64),
-    /// A successor is found for the hold that began with the reply in this step of the story.
+    /// A possible next leader is found. The number is the index of the step whose heartbeat reply
+    /// began delaying the writes.
     Found(u64),
     Reported(bool),
     Held,

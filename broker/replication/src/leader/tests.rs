@@ -820,8 +820,10 @@ fn a_full_follower_leaves_the_isr_unless_it_is_needed() {
 
 #[test]
 fn a_leader_reports_a_stall_only_if_records_waited_and_no_follower_advanced() {
-    // The minimum ISR, when 1,000 records are appended, and in which seconds broker 2 fetches one
-    // more of them. Then when the leader proposes to be alone, and whether it reports a stall.
+    // Each row has a name, `min.insync.replicas`, the second at which 1,000 records are appended,
+    // and the seconds at which broker 2 fetches one more record. The last two columns are the
+    // expected results: the second at which the leader proposes an ISR of only itself, and whether
+    // it reports a stall.
     type Row = (&'static str, usize, u64, &'static [u64], u64, bool);
     let rows: [Row; 7] = [
         ("nothing arrives", 2, 2, &[], 45, true),

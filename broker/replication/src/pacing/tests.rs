@@ -1,4 +1,5 @@
-//! Tables of the rules, and a seeded simulation of a copy beside small writes.
+//! Table tests of the pacing rules, and a seeded simulation of a replica that catches up while
+//! producers send small writes.
 
 use proptest::prelude::*;
 
@@ -10,7 +11,8 @@ fn at(ms: u64) -> Monotonic {
 
 #[test]
 fn the_share_keeps_the_mean_delay_within_half_of_the_latency() {
-    // Microseconds with and without work, and the share.
+    // Each row has the write latency in microseconds with and without background work, and the
+    // percentage of time that the work should get.
     for row @ (disturbed, undisturbed, percent) in [
         (0, 0, 100),
         (700, 200, 100),
@@ -42,9 +44,11 @@ fn a_pause_lasts_until_the_next_period() {
 
 #[test]
 fn a_transfer_is_behind_once_new_records_take_up_half_of_it() {
-    // Each step has its second, its bytes, and the bytes that remained before it.
+    // Each step has its time in seconds, the bytes transferred, and the bytes that remained before
+    // the transfer.
     type Steps = &'static [(u64, u64, u64)];
-    // The last column is the gain of the last step.
+    // The last two columns say whether the transfer is behind, and by how many bytes its last step
+    // shrank the backlog.
     let rows: [(&str, Steps, bool, i64); 6] = [
         ("just begun", &[(1, 100, 5_000)], false, -3_900),
         ("gaining", &[(10, 100, 1_050)], false, 50),
@@ -66,7 +70,8 @@ fn a_transfer_is_behind_once_new_records_take_up_half_of_it() {
 
 #[test]
 fn the_gain_rate_covers_the_last_two_windows() {
-    // Each step has its second and its gain. The rate is read at the last one.
+    // Each step has its time in seconds, and the bytes by which the lag shrank. The rate is read at
+    // the last step.
     type Steps = &'static [(u64, i64)];
     let rows: [(&str, Steps, Option<i64>); 7] = [
         ("just begun", &[(1, 100)], None),
@@ -90,7 +95,7 @@ fn the_gain_rate_covers_the_last_two_windows() {
 
 const TICK_MS: u64 = 5;
 const SECONDS: usize = 120;
-/// The seconds after which a share must have settled.
+/// The number of seconds after which the copy's share of the time must be stable.
 const SETTLED: usize = 40;
 /// The bytes that an unpaced copy transfers in one tick.
 const TICK_BYTES: u64 = 1_000;
@@ -103,7 +108,8 @@ struct World {
     slowdown: [u64; 2],
     /// Percentages by which successive latencies are scaled.
     noise: Vec<u64>,
-    /// A fetch cannot be interrupted, so it may reach into a pause.
+    /// How many ticks one fetch takes. A fetch cannot be interrupted, so it may continue after
+    /// copying should have paused.
     fetch_ticks: u64,
     /// How fast the copied partition grows, as a percentage of the unpaced speed.
     inflow: u64,
@@ -114,7 +120,8 @@ struct World {
 /// What happened in one second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Second {
-    /// The lower share of the two disks, apart from probes.
+    /// The percentage of time allowed for copying by the stricter of the two disks, ignoring the
+    /// periods that measure undisturbed latency.
     share: u8,
     busy_ms: u64,
     remaining: u64,

@@ -33,7 +33,7 @@ pub(super) enum Type {
         scale: i64,
     },
     BigDecimal,
-    /// Debezium's record of a scale and an unscaled value.
+    /// Debezium's variable-scale decimal: an Avro record with a scale and an unscaled value.
     VariableDecimal,
     Uuid,
     Duration,

@@ -7,7 +7,8 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 
 use crate::input::{Input, deeper};
 
-/// Enough for a record of 1 MB whose nested messages have at least six bytes each.
+/// The memory limit for decoding one record. It is enough for a record of 1 MB whose nested
+/// messages have at least six bytes each.
 const MAX_MEMORY_BYTES: usize = 256 << 20;
 /// Estimates of what the library allocates.
 const MESSAGE_BYTES: usize = 1024;
@@ -27,7 +28,8 @@ pub(super) enum Unknown<'a> {
 }
 
 impl<'a> Unknown<'a> {
-    /// Reads a field with its tag. A group is returned as its bytes.
+    /// Reads a field from `bytes`, which start with its tag. A Protobuf group is returned as raw
+    /// bytes.
     pub(super) fn from_encoded(bytes: &'a [u8]) -> Result<Self, String> {
         let mut input = Input(bytes);
         match input.varint()? & 7 {

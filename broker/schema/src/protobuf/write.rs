@@ -56,10 +56,11 @@ impl<'a, 'out> Writer<'a, 'out> {
         self.json.raw("}")
     }
 
-    /// Writes the fields that the schema lacks under their numbers, each as an array of its values.
+    /// Writes the fields that the schema does not declare. Each JSON key is a field number, and its
+    /// value is an array of that field's values.
     fn unknown_fields(&mut self, message: &DynamicMessage) -> Written {
         let mut number = None;
-        // The library returns them in the order of their numbers.
+        // `unknown_fields` returns the fields in the order of their numbers.
         for field in message.unknown_fields() {
             if number != Some(field.number()) {
                 self.json.raw(if number.is_some() { "]" } else { "" })?;
@@ -93,7 +94,8 @@ impl<'a, 'out> Writer<'a, 'out> {
             let scale = get(3)?.as_i32()?;
             return Some(self.json.decimal(get(1)?.as_bytes()?, scale.into()));
         }
-        // Kafka Connect's converter puts Debezium's decimal into the table's own schema.
+        // Recognize Debezium's decimal by its short name, because Kafka Connect's converter defines
+        // the type inside each table's schema.
         if of.name() == "VariableScaleDecimal" && of.fields().len() == 2 {
             let scale = get(1)?.as_i32()?;
             return Some(self.json.decimal(get(2)?.as_bytes()?, scale.into()));

@@ -23,7 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// For the responses about one schema and its references together.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_REFERENCES: usize = 100;
-/// Servers give other characters, such as `;` and `+`, a meaning in paths.
+/// The characters to percent-encode in a URL path. All punctuation except `-`, `_` and `.` is
+/// encoded, because servers give characters such as `;` and `+` a special meaning.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const MEDIA_TYPES: &str = "application/vnd.schemaregistry.v1+json, application/json";
 
@@ -112,7 +113,8 @@ impl Client {
         })
     }
 
-    /// Returns the subjects that have a schema, or none if the registry does not say.
+    /// Returns the subjects under which the schema `id` is registered. The list is empty if the
+    /// registry does not report them.
     pub(super) async fn subjects(&mut self, id: SchemaId) -> Vec<String> {
         let SchemaId::Number(number) = id else {
             return Vec::new();

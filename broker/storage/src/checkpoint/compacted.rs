@@ -68,9 +68,10 @@ pub(crate) fn mark_stale<D: Dir>(dir: &D, segments: &mut [Segment<D>]) -> io::Re
     Ok(())
 }
 
-/// Marks the closed segments below `closed_at`, where a clean shutdown left the log, if the log
-/// continues beyond that offset. Such a log means that a backup was copied over newer files, so the
-/// stored list of segments is the backup's.
+/// Marks the closed segments below `closed_at` as possibly stale, if the active segment begins
+/// after that offset. `closed_at` is the log end recorded by a clean shutdown. A log that continues
+/// beyond it means that a backup was copied over newer files, so the stored list of segments
+/// describes the backup.
 pub(crate) fn mark_overwritten<D: Dir>(
     dir: &D,
     segments: &mut [Segment<D>],

@@ -92,7 +92,8 @@ pub struct Compaction<D: Dir> {
     pub(crate) sources: VecDeque<Source<D>>,
     pub(crate) cleaned: Offset,
     pub(crate) now: Timestamp,
-    /// The time from which new delete horizons count.
+    /// The time from which new delete horizons (the deadlines for removing tombstones and markers)
+    /// are counted.
     pub(crate) horizons_from: Timestamp,
     pub(crate) dirty: f64,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
@@ -128,7 +129,8 @@ pub struct Compacted<D: Dir> {
     pub(crate) bases: Vec<Offset>,
     /// The offsets of the transaction markers that were removed.
     pub(crate) removed_markers: Vec<Offset>,
-    /// The end of the last batch that lost an expired tombstone or marker, or zero.
+    /// The end offset of the last batch from which this compaction removed an expired tombstone or
+    /// transaction marker, or zero if there is none.
     pub(crate) purged: Offset,
     pub(crate) history: u64,
 }
@@ -157,15 +159,16 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Counts new delete horizons from `time`. A horizon is stored, so a horizon computed from a
-    /// clock that is behind would expire too early.
+    /// Counts new delete horizons (the deadlines for removing tombstones and markers) from `time`.
+    /// A horizon is stored in its batch, so one computed from a clock that is behind would expire
+    /// too early.
     #[must_use]
     pub fn with_horizons_from(mut self, time: Timestamp) -> Self {
         self.horizons_from = time;
         self
     }
 
-    /// Merges segments only up to `bytes`, for a disk that has no room for larger ones.
+    /// Limits merged segments to `bytes`, for a disk that has no room for larger segments.
     #[must_use]
     pub fn with_segments_up_to(mut self, bytes: u64) -> Self {
         self.config.segment_bytes = self.config.segment_bytes.min(bytes);

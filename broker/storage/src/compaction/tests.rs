@@ -312,7 +312,8 @@ fn a_log_knows_how_far_it_may_have_lost_tombstones() {
     assert_eq!(open(&dir, known).0.purged(), known.high_watermark);
 }
 
-/// A directory was copied over an older copy of itself.
+/// Copying a log's directory over an older copy of itself leaves old segments beside the segment
+/// that compaction merged them into.
 #[test]
 fn segments_that_linger_beside_their_merged_one_are_set_aside() {
     let dir = SimDir::new(1);

@@ -1,8 +1,8 @@
 //! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
 //!
-//! Each call is forwarded exactly once, except if it meets a shortage (of file descriptors, memory
-//! or space), a bad block or a vanished directory. The cost per system call is one dynamic
-//! dispatch, plus tracking the operation in [`DiskActivity`].
+//! Each call is forwarded exactly once, except if it meets a resource shortage (of file
+//! descriptors, memory or space), a bad block or a vanished directory. The cost per system call is
+//! one dynamic dispatch, plus tracking the operation in [`DiskActivity`].
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -51,14 +51,15 @@ impl Disk {
         (self.activity.shortage).run(self.waits_for_space, operation)
     }
 
-    /// Runs and tracks a sync, which is repeated only if it could not open its file.
+    /// Runs and tracks a sync. The sync is retried only if its file could not be opened.
     fn sync(&self, sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let activity = &self.activity;
         sync_once(|| activity.track_sync(|| activity.shortage.run(false, &sync)))
     }
 }
 
-/// The log directory in which a directory is [pinned](Dir::pinned_in), until it is unpinned.
+/// The log directory that contains a [pinned](Dir::pinned_in) directory, which is one that is
+/// created again if it vanishes. `None` once the directory is unpinned.
 type Parent = Mutex<Option<Arc<dyn Directory>>>;
 
 /// A type-erased open file.
@@ -228,8 +229,9 @@ impl AnyDir {
         Some(self.activity().shortage.enable())
     }
 
-    /// Notes that the node has read what it needs to start. From now on, a failed read is reported
-    /// without a pause, so that another replica can lead.
+    /// Notes that the node has read what it needs to start. From now on, a failed read is retried
+    /// without the startup delay, so that the failure is reported promptly and another replica can
+    /// lead.
     pub fn finish_recovery(&self) {
         self.activity().shortage.finish_recovery();
     }
@@ -245,14 +247,14 @@ impl AnyDir {
         }
     }
 
-    /// Creates a pinned directory again after it has vanished. Returns whether the directory is
-    /// pinned and now exists.
+    /// Creates this directory again after it has vanished, if `pinned_in` asked for that. Returns
+    /// whether it did ask and the directory now exists.
     fn recreate(&self) -> io::Result<bool> {
         let parent = self.pinned_in.as_ref().map(|parent| parent.lock());
         let Some(Some(parent)) = parent.as_deref() else {
             return Ok(false);
         };
-        // If the whole log directory is gone, its disk may be unmounted.
+        // Create nothing if the whole log directory is gone, because its disk may be unmounted.
         if self.disk.run(|| parent.open(META_PROPERTIES)).is_err() {
             return Ok(false);
         }
@@ -427,7 +429,8 @@ impl DirFile for AnyFile {
     }
 
     fn send_at(&self, to: BorrowedFd<'_>, len: usize, at: u64) -> io::Result<usize> {
-        // `EAGAIN` means a full socket here, so the call must not wait.
+        // Do not wait and retry as for a resource shortage: here `EAGAIN` means that the socket's
+        // buffer is full.
         (self.disk.activity).track(|| self.inner.send_at(to, len, at))
     }
 

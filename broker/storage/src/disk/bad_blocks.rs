@@ -4,7 +4,7 @@
 //! works. Such a block is read as [`FILL`], which the file's own checks then reject like any other
 //! wrong bytes. If the whole disk has failed, the repair's first write takes it offline.
 //!
-//! Invariant: reads whose bytes are sent unchecked do not come here.
+//! Invariant: this module is never used for reads whose bytes are sent on without being validated.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -608,7 +608,8 @@ impl Dir for ChaosDir {
 
     fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
         match self.chaos {
-            // The journal can undo only changes within one directory.
+            // Link and then remove, because the journal that simulates power loss can undo only
+            // changes within one directory.
             Some(_) => self.link(name, to, name).and_then(|()| self.remove(name)),
             None => self.real.move_to(name, &to.real),
         }

@@ -90,12 +90,13 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Takes the exclusive lock called `name`. Returns `None` if it is already held.
     fn lock(&self, name: &str) -> io::Result<Option<Self::Lock>>;
     /// Returns a handle that creates this directory again if it vanishes from the log directory
-    /// `parent`. Its files then count as deleted, and the other logs are not affected.
+    /// `parent`. The lost files then count as deleted, and the other logs are not affected.
     #[must_use]
     fn pinned_in(self, _parent: &Self) -> Self {
         self
     }
-    /// Ends [`Self::pinned_in`] for all clones, before the directory is renamed or removed on purpose.
+    /// Stops all clones of this handle from creating the directory again (see [`Self::pinned_in`]).
+    /// Call this before renaming or removing the directory on purpose.
     fn unpin(&self) {}
     /// Returns a handle for writing a copy that can be abandoned. Its writes fail at once on a full
     /// disk, because waiting could mean waiting for the space that the copy itself occupies.

@@ -18,8 +18,8 @@ pub struct DirHealth {
 }
 
 impl DirHealth {
-    /// Creates the state of a directory that holds only a copy. Its failure is left to the caller
-    /// to log, because the enclosing log directory stays online.
+    /// Creates the health state of a subdirectory that holds only a temporary copy of records.
+    /// Logging its failure is left to the caller, because the enclosing log directory stays online.
     pub(crate) fn of_copy() -> Self {
         Self {
             is_copy: true,

@@ -186,7 +186,7 @@ impl OpenFiles {
         }
     }
 
-    /// Returns whether the file was closed.
+    /// Syncs `file` and closes its descriptor. Returns whether the file was closed.
     fn sync_and_close(&self, file: &Arc<Shared>) -> bool {
         let synced = match &*file.state.read() {
             State::Open { file: open, .. } => file.sync(open),
@@ -219,8 +219,9 @@ impl OpenFiles {
             let all = ring.slots.len();
             ring.sweep(all, EVICTION_BATCH, 0)
         };
-        // If no synced file could be closed, sync and close unsynced files here. Nothing else may
-        // sync them, because the operations that would do so may be waiting for a descriptor.
+        // If no synced file could be closed, sync and close unsynced files here. Possibly nothing
+        // else will sync them, because the operations that would do so may be waiting for a
+        // descriptor.
         let unsynced = found.unsynced.iter().take(EVICTION_BATCH);
         let wanted = unsynced.filter(|_| found.closed.is_empty());
         let closed = wanted.filter(|file| self.sync_and_close(file)).count();
@@ -332,9 +333,9 @@ impl Shared {
                 let code = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
                 self.lost.store(code, Ordering::Relaxed);
                 match is_shortage(&error) {
-                    // An operation that lacks descriptors or memory is normally
-                    // repeated. But after a failed sync it is unknown what reached the disk, so return
-                    // the permanent error from `check` instead.
+                    // An operation that lacks descriptors or memory is normally repeated. But after
+                    // a failed sync it is unknown what reached the disk, so return the permanent
+                    // error from `check` instead.
                     true => self.check(),
                     false => Err(error),
                 }

@@ -1,6 +1,6 @@
 //! Repeats a disk operation that fails for lack of descriptors, memory or space.
 //!
-//! A failed operation would take its log directory offline, or end a controller. A waiting
+//! A failed operation would take its log directory offline, or stop a controller. A waiting
 //! operation is handled as a hung disk: leadership moves away, and the node resumes when the
 //! operation completes. After [`MAX_WAIT`] the operation does fail.
 //!
@@ -18,17 +18,20 @@ use crate::error::{is_out_of_space, is_shortage};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Long enough for an operator to react, because a node needs a restart after a failed operation.
+/// How long an operation waits for descriptors, memory or space before it fails. This gives an
+/// operator time to react, because a node needs a restart after a failed operation.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
-/// The longest wait while a node starts or stops, when no heartbeat would report the wait.
+/// The longest wait for descriptors, memory or space while a node starts or stops, when no
+/// heartbeat would report the wait.
 const BRIEF_WAIT: Duration = Duration::from_secs(5);
 
-/// A shorter wait is not logged.
+/// A wait for descriptors, memory or space is logged only once it has lasted this long.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
-/// While this guard exists, a directory's operations keep retrying through long shortages. Dropping
-/// the guard makes the waiting operations fail, so that the node can shut down.
+/// While this guard exists, a directory's operations keep retrying through long shortages of file
+/// descriptors, memory or space. Dropping the guard makes the waiting operations fail, so that the
+/// node can shut down.
 #[derive(Debug)]
 #[must_use]
 pub struct ShortageWaitGuard {
@@ -62,8 +65,8 @@ impl ShortageWait {
         }
     }
 
-    /// Runs `operation`, repeating it while it lacks descriptors or memory, or space if it
-    /// `waits_for_space`.
+    /// Runs `operation`, and repeats it while it fails for lack of file descriptors or memory. If
+    /// `waits_for_space` is set, it is also repeated while the disk is full.
     #[cfg_attr(feature = "mutations", without(ShortageFailsDirectory => operation()))]
     pub(super) fn run<R>(
         &self,
@@ -99,9 +102,9 @@ impl ShortageWait {
         true
     }
 
-    /// Delays the second attempt of the first read that fails while the node starts. Recovery
-    /// cannot leave unreadable bytes for later, as a running log does. Only one read waits, so
-    /// that many bad blocks do not hold up the start.
+    /// Sleeps before a failed read is retried during startup. Recovery cannot come back to
+    /// unreadable bytes later, as a running log can. Only the first failed read sleeps, so that
+    /// many bad blocks do not delay the startup.
     pub(super) fn pause_after_failed_read(&self) {
         self.first_failed_read.call_once(|| self.pause(BRIEF_WAIT));
     }
@@ -126,8 +129,9 @@ mod tests {
 
     #[test]
     fn an_operation_is_repeated_while_a_shortage_explains_its_failure() {
-        // The error, how often it occurs, whether the node runs, whether the operation waits for
-        // space, and whether it succeeds.
+        // Each row has the error, how many attempts fail with it, whether the node is running (not
+        // starting or stopping), whether the operation waits for space, and whether it finally
+        // succeeds.
         let rows = [
             (Errno::MFILE, 17_000, true, false, true),
             (Errno::MFILE, 19_000, true, false, false),

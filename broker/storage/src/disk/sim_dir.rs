@@ -27,12 +27,12 @@ const ROOT: u64 = 0;
 /// The number of failed attempts that simulates 2.5 s without file descriptors.
 const ATTEMPTS_WITHOUT_DESCRIPTORS: u64 = 25;
 
-/// An error that leaves the disk unchanged, and that a later attempt may not meet.
+/// A transient error: it leaves the disk unchanged, and a later attempt may succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PassingError {
-    /// `EMFILE`. Any operation can meet it, because idle files are closed and opened again.
+    /// `EMFILE`. Any operation can fail with it, because idle files are closed and opened again.
     ProcessDescriptors,
-    /// `ENFILE`, which any operation can meet too.
+    /// `ENFILE`, with which any operation can fail.
     SystemDescriptors,
     /// `ENOMEM`, from any operation.
     Memory,
@@ -42,7 +42,7 @@ pub enum PassingError {
     Read,
 }
 
-/// What a [`PassingError`] needs to know about an operation.
+/// The kind of a disk operation, which decides whether a [`PassingError`] can hit it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Read,
@@ -62,7 +62,7 @@ impl PassingError {
     }
 }
 
-/// A [`PassingError`], and the numbers of the attempts that meet it.
+/// An injected [`PassingError`], and the sequence numbers of the attempts that fail with it.
 struct Passing {
     error: PassingError,
     failing: Range<u64>,
@@ -138,8 +138,8 @@ struct Disk {
     failed_syncs: u64,
     failing_writes: u32,
     full: bool,
-    /// While descriptors are short, the failed attempts to open a file since the last successful
-    /// attempt.
+    /// Set while a lack of file descriptors is simulated: how many attempts to open a file have
+    /// failed since the last success.
     refused_opens: Option<u64>,
     passing: Option<Passing>,
     has_hard_links: bool,
@@ -301,7 +301,8 @@ impl Disk {
         }
     }
 
-    /// Fails if a passing error is due for this attempt of an operation.
+    /// Counts one attempt of `operation`, and fails if a transient error was injected for this
+    /// attempt.
     fn attempt(&mut self, operation: Operation) -> io::Result<()> {
         if let Some(passing) = &mut self.passing
             && let Some(errno) = passing.error.of(operation)
@@ -404,7 +405,8 @@ impl Disk {
         id
     }
 
-    /// Gives a file a second name. Each name is the path of a directory and an entry in it.
+    /// Creates the hard link `to` for the file `from`. Each argument has a directory's path and a
+    /// file name in that directory.
     fn add_name(&mut self, from: (&[String], &str), to: (&[String], &str)) -> io::Result<()> {
         let ((source, name), (target, as_name)) = (from, to);
         let node = self.dir(source)?.live.get(name).copied();
@@ -561,7 +563,8 @@ impl SimDir {
         Ok(file.is_unreadable(0..file.live.len()))
     }
 
-    /// Clears injected sync and write failures, passing errors, and any lack of space or descriptors.
+    /// Clears injected sync and write failures, transient errors, and any lack of space or
+    /// descriptors.
     pub fn clear_faults(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
@@ -590,7 +593,8 @@ impl SimDir {
         });
     }
 
-    /// Returns how many attempts were numbered since [`Self::fail_attempts`].
+    /// Returns how many operations since [`Self::fail_attempts`] were of a kind that the injected
+    /// error can hit.
     pub fn attempts(&self) -> u64 {
         let disk = self.disk.lock();
         disk.passing.as_ref().map_or(0, |passing| passing.attempts)

@@ -66,15 +66,16 @@ impl<D: Dir> Log<D> {
             .collect();
         let until = until.min(self.flushed.end);
         let mut plan = plan(&candidates, &self.config, self.cleaned, until, now);
-        // Nothing is appended to a full disk, so the log would never reach its dirty ratio.
+        // Nothing is appended to a full disk, so the log would never reach
+        // `min.cleanable.dirty.ratio`. Use a lower threshold there.
         let share = plan.dirty_bytes.ratio() * f64::from(DIRTY_SHARE_WHEN_FULL);
         plan.is_due |= share >= 1.0 && self.is_disk_full();
         plan
     }
 
     /// Rolls the active segment if it is older than `max.compaction.lag.ms`, holds expired
-    /// tombstones or is large on a full disk, and returns whether it did. The active segment is never compacted, and otherwise
-    /// only an append would roll it.
+    /// tombstones or is large on a full disk, and returns whether it did. The active segment is
+    /// never compacted, and otherwise only an append would roll it.
     ///
     /// # Errors
     /// `Storage`.
@@ -252,8 +253,9 @@ impl<D: Dir> Log<D> {
 }
 
 /// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens
-/// them. The segment also replaces the later segments at `others`. `kept` is the base offset of a
-/// replaced segment whose log file must be kept, together with the name to keep that file under.
+/// them. The segment also replaces the later segments whose base offsets are in `others`. `kept` is
+/// the base offset of a replaced segment whose log file must be kept, together with the name to
+/// keep that file under.
 pub(super) fn swap_files<D: Dir>(
     dir: &D,
     segment: Segment<D>,

@@ -368,7 +368,8 @@ impl<D: Dir> Log<D> {
     ) -> Result<(), LogError> {
         self.finish_jobs()?;
         let Source { base, next, .. } = survey.source;
-        // The next survey reopens a file that was removed meanwhile.
+        // Discard the result of this scan for damage if the segment has changed or its file was
+        // removed meanwhile. The next scan opens the file again.
         if !self.is_unchanged(survey.history, base) || found.as_ref().is_err_and(is_removed) {
             return Ok(());
         }
@@ -380,8 +381,8 @@ impl<D: Dir> Log<D> {
         segment.may_be_stale |= found.has_other_size && base < self.cleaned;
         if segment.log.has_failed_reads() && !segment.is_damaged() {
             tracing::info!(dir = self.dir.path(), %base, "a segment can be read again");
-            // The error is ignored, because a leftover suspect file only causes the segment to be
-            // rewritten after a restart.
+            // The error is ignored, because a leftover `SUSPECT` marker file only causes the
+            // segment to be rewritten after a restart.
             let _ = self.dir.remove(&file_name(base, SUSPECT));
         }
         let file = Arc::clone(&segment.log);

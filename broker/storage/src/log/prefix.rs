@@ -20,7 +20,8 @@ use crate::error::{AppendError, LogError, StorageFailure, ignore_missing};
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::{Segment, parse_name};
 
-/// The batches that precede a log. Its directory must be on that log's file system.
+/// A temporary log that collects the batches to prepend to another log. Both logs must be on the
+/// same file system.
 #[derive(Debug)]
 pub struct Prefix<D: Dir> {
     log: Log<D>,
@@ -28,8 +29,8 @@ pub struct Prefix<D: Dir> {
 }
 
 impl<D: Dir> Prefix<D> {
-    /// Opens the prefix for `offsets`. Batches that an earlier attempt left in `dir` are kept if
-    /// they fit that range.
+    /// Opens a temporary log in `dir` that collects the batches in `offsets`. Batches that an
+    /// earlier attempt left in `dir` are kept if they fit that range.
     ///
     /// # Errors
     /// `Storage`.
@@ -56,7 +57,8 @@ impl<D: Dir> Prefix<D> {
         self.log.end_offset()
     }
 
-    /// Appends those of the archived `records` that are needed.
+    /// Appends the batches in `records`, which were read from the archive, that this prefix still
+    /// lacks.
     ///
     /// # Errors
     /// As [`Log::append_archived`].
@@ -80,7 +82,8 @@ impl<D: Dir> Prefix<D> {
     }
 }
 
-/// A prefix whose files are in the log's directory.
+/// The parts of a `Prefix` after its files have been moved into the directory of the log that it
+/// extends.
 struct Moved<D: Dir> {
     segments: Vec<Segment<D>>,
     aborted: AbortedIndex<D>,
@@ -95,7 +98,7 @@ impl<D: Dir> Log<D> {
     }
 
     /// Durably puts `prefix` before the first segment, and lowers the log start to `start`. Returns
-    /// `false` if the prefix does not lead from `start` to that segment.
+    /// `false` if the prefix does not cover the offsets from `start` up to that segment.
     ///
     /// # Errors
     /// `Storage`. Unless the log then has a [failure](Self::failure), it is unchanged.
@@ -141,12 +144,13 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Removes the files that [`Self::move_prefix`] has moved before it failed.
+    /// Cleans up after [`Self::move_prefix`] has failed, by removing the files that it had already
+    /// moved.
     #[cfg_attr(feature = "mutations", without(RefillFailsLog => self.fail("prepend", cause)))]
     fn abandon_prefix(&self, until: Offset, cause: io::Error) -> StorageFailure {
         for entry in self.dir.list().unwrap_or_default() {
             if parse_name(&entry.name).is_some_and(|(base, _)| base < until) {
-                // The next attempt, or recovery, removes a file that is left.
+                // Ignore errors: the next attempt, or recovery, removes any leftover file.
                 let _ = self.dir.remove(&entry.name);
             }
         }
@@ -161,7 +165,8 @@ impl<D: Dir> Log<D> {
         self.epochs.truncate_from_start(start);
         self.segments.replace(0, 0, moved.segments);
         self.aborted.replace_below(until, moved.aborted);
-        // The newest snapshot does not list the new transaction indexes.
+        // Require a new producer snapshot, because the newest one does not list the prepended
+        // segments' transaction indexes.
         self.producers.require_snapshot();
         Ok(())
     }

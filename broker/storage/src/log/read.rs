@@ -154,8 +154,9 @@ impl<D: Dir> Log<D> {
         Ok(Some(read))
     }
 
-    /// Returns the bytes from the start of a read that `finish_read` has just validated to the log
-    /// end. Unlike [`Self::bytes_after`], it does not assume that records are equally large.
+    /// Returns the number of bytes between the start of `found` and the log end. `finish_read` must
+    /// have just validated `found`. Unlike [`Self::bytes_after`], this does not assume that records
+    /// are equally large.
     pub fn bytes_from(&self, found: &FoundRecords) -> u64 {
         // A read without a file position came from memory. Only the newest batches are in memory,
         // so the size of the read is close to the distance to the log end.

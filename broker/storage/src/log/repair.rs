@@ -2,9 +2,9 @@
 //!
 //! [`step`] blocks on the disk and awaits only the other replicas, which reply with [`answer`].
 //!
-//! Invariant: a repair never moves the log's start or end. A range is given up only after every
-//! other replica has answered that it lacks the range, and no replica is still retrying a failed
-//! read of the range.
+//! Invariant: a repair never moves the log's start or end. A damaged range is given up as lost only
+//! after every other replica has answered that it lacks the range, and no replica is still retrying
+//! a failed read of the range.
 
 mod deletions;
 mod epochs;
@@ -182,7 +182,8 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
     Err(silent.unwrap_or(failure))
 }
 
-/// Surveys the first suspected segment. Returns whether there was one.
+/// Scans the first segment that is suspected of damage, to find its damaged ranges. Returns whether
+/// there was such a segment.
 fn survey(replica: &impl Replica) -> Result<bool> {
     let Some(survey) = locked(replica, Log::plan_survey)?? else {
         return Ok(false);

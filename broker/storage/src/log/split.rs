@@ -1,9 +1,10 @@
 //! Splits closed segments, so that a full disk has room to compact them one at a time.
 //!
-//! A segment's tail is copied to a new segment and then cut off, which needs room for that tail only.
+//! A segment's tail is copied to a new segment and then cut off, which needs room for that tail
+//! only.
 //!
-//! Invariant: every batch is durable in at least one file throughout. After a crash, recovery sets
-//! the second copy of a tail aside.
+//! Invariant: every batch is durable in at least one file throughout. After a crash, recovery moves
+//! the duplicate copy of a tail out of the log.
 
 use std::io;
 
@@ -27,10 +28,11 @@ pub struct Split<D: Dir> {
     config: LogConfig,
     epochs: LeaderEpochs,
     history: u64,
-    /// What is left of the segment.
+    /// The part of the original segment that has not been split off yet.
     source: Source<D>,
     max_bytes: u64,
-    /// Where the remaining tails begin, once the segment has been scanned.
+    /// The points at which the segment must still be cut. `None` until the segment has been
+    /// scanned.
     starts: Option<Vec<Boundary>>,
 }
 
@@ -49,8 +51,9 @@ impl<D: Dir> Split<D> {
         self.source.base
     }
 
-    /// Copies the next tail, or returns `None` if what is left is small enough or a single batch.
-    /// The previous tail must have been installed.
+    /// Copies the last batches of the segment being split into a new segment (a tail). Returns
+    /// `None` if the remaining segment is small enough or is a single batch. The previous tail must
+    /// have been passed to `install_tail`.
     ///
     /// # Errors
     /// If the log cannot be read or the write fails. Partial output is removed.

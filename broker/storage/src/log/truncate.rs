@@ -125,8 +125,8 @@ impl<D: Dir> Log<D> {
         Ok(salvage::salvage(&source, cause, &into, bounds))
     }
 
-    /// Like [`Self::salvage`], but copies only the batches in `offsets` that no idempotent producer
-    /// wrote. Returns no outcome if there is no such batch.
+    /// Like [`Self::salvage`], but copies aside only the batches in `offsets` that no idempotent
+    /// producer wrote. Returns no outcome if there is no such batch.
     ///
     /// # Errors
     /// `Storage`.
@@ -281,8 +281,8 @@ impl<D: Dir> Log<D> {
         self.reset_with(start, ProducerStates::new())
     }
 
-    /// Durably empties the log, so that it can be copied anew from offset 0. Its segments stay as
-    /// deleted files until a [purge](Self::begin_purge).
+    /// Durably empties the log, so that it can be copied anew from offset 0. Its segment files stay
+    /// on disk, marked as deleted, until a [purge](Self::begin_purge).
     ///
     /// # Errors
     /// `Storage`.

@@ -15,10 +15,11 @@ use kuorum_protocol::{LeaderEpoch, Sequence, Timestamp};
 
 use super::{ProducedBatch, REMEMBERED_BATCHES, is_after};
 
-/// Enough for four changes of leader within one request timeout.
+/// The most batches from earlier leader epochs that are cached for one producer. This is enough for
+/// four changes of leader within one request timeout.
 const MAX_BATCHES: usize = 4 * REMEMBERED_BATCHES;
-/// How long the inherited batches are kept after the last change of leader. Clients give a batch up
-/// after two to five minutes.
+/// How long a producer's batches from earlier leader epochs stay cached after the last change of
+/// leader. Clients stop retrying a batch after two to five minutes.
 pub(super) const RETENTION_MS: i64 = 15 * 60 * 1000;
 
 /// One producer's last batches in each recent leader epoch.
@@ -31,7 +32,8 @@ pub(super) struct InheritedBatches {
 }
 
 impl InheritedBatches {
-    /// Called before a batch of leader epoch `epoch` is added to the producer's `latest` ones.
+    /// Must be called before a batch of leader epoch `epoch` is added to `latest`, the producer's
+    /// cache of recent batches.
     #[cfg_attr(feature = "mutations", without(EarlierLeadersBatchesForgotten => ()))]
     pub(super) fn on_append(
         &mut self,

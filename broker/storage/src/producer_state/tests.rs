@@ -164,7 +164,8 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     }
 }
 
-/// Writes this many batches of one record under each leader. Offsets equal sequences.
+/// Writes `counts[i]` single-record batches under the leader with index `i`. Each batch's offset
+/// equals its sequence number.
 fn under_leaders(counts: &[i32], transactional: bool) -> Story {
     let mut story = Story::new();
     let mut sequences = 0..;
@@ -256,7 +257,8 @@ fn a_transaction_is_open_until_its_marker() {
 }
 
 /// Each step is a transactional batch (epoch, first sequence, records) and the expected result, or
-/// a marker of that epoch. The state goes through a snapshot after every step.
+/// a transaction marker with that producer epoch. The producer state is saved to a snapshot and
+/// reloaded after every step.
 #[test]
 fn a_transactional_batch_is_a_duplicate_only_within_the_open_transaction() {
     const MAX: i32 = i32::MAX;

@@ -252,9 +252,10 @@ fn differing(files: &Files, snapshot: &Producers, first: Offset) -> Vec<Offset> 
     listed.filter(differs).map(|(_, base)| *base).collect()
 }
 
-/// Returns the index files that the snapshot does not list although it covers one of their markers
-/// in the `settled` range. Such files remain when a directory is copied over an older copy of
-/// itself, and they name markers that compaction has removed since.
+/// Returns the transaction index files that the producer snapshot does not list, although they have
+/// a transaction marker that is in the `settled` range and older than the snapshot. Such files
+/// remain when a directory is copied over an older copy of itself, and they refer to markers that
+/// compaction has since removed.
 fn unlisted(files: &Files, snapshot: &Producers, settled: Range<Offset>) -> Vec<Offset> {
     let is_covered = |entry: &EndedTransaction| {
         settled.contains(&entry.marker) && Some(entry.marker) < snapshot.snapshot_at

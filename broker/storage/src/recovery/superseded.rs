@@ -1,7 +1,8 @@
 //! Sets aside the segment files whose offsets an earlier segment holds too. Such files remain when
 //! a directory is copied over an older copy, in which compaction had not merged them yet.
 //!
-//! Invariant: a file counts as superseded only if valid batches cover it, up to a later segment.
+//! Invariant: a file counts as superseded only if the earlier segment's valid batches cover all of
+//! the file's offsets, and end where a later segment begins.
 
 use std::io;
 
@@ -14,7 +15,8 @@ use crate::segment::scan::{Scan, Step};
 use crate::segment::{DAMAGED, LOG, Segment, file_name};
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Sets the superseded segments among `bases` aside, and returns the others.
+    /// Moves out of the log each segment in `bases` whose offsets an earlier segment also holds.
+    /// Returns the base offsets of the remaining segments.
     pub(super) fn drop_superseded(&mut self, bases: &[Offset]) -> io::Result<Vec<Offset>> {
         let (mut kept, mut rest) = (Vec::new(), bases);
         while let [base, later @ ..] = rest
@@ -41,7 +43,8 @@ impl<D: Dir> Recoverer<'_, D> {
     }
 }
 
-/// Returns how many of the `later` segments, given by their base offsets, `segment` supersedes.
+/// Returns how many of the `later` segments, given by their base offsets, hold only offsets that
+/// `segment` also covers.
 fn count<D: Dir>(segment: &Segment<D>, later: &[Offset]) -> io::Result<usize> {
     // Nearly every segment ends where the next segment begins. Reading only the batch headers after
     // the last index entry is enough to confirm that.

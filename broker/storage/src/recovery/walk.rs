@@ -312,7 +312,8 @@ impl<D: Dir> Recoverer<'_, D> {
         reason: &str,
     ) -> io::Result<Ending> {
         if segment.log.has_failed_reads() {
-            // No crash explains these bytes, so they may hold acknowledged records.
+            // A crash cannot explain unreadable bytes at the end of the log, so they may hold
+            // acknowledged records.
             self.note_corruption(expected, "the end of the log cannot be read");
             // A copy of unreadable bytes would hold only filler, so the file itself is kept.
             segment.replace_by_copy(self.dir, Some(&file_name(expected, DAMAGED)))?;

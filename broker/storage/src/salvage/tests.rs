@@ -151,7 +151,8 @@ fn what_was_acknowledged_alone_is_saved_without_idempotent_batches() {
         reason: ACKNOWLEDGED_ALONE,
         ..cause()
     };
-    // Each row has the batches, the range of them to save, and those that are saved.
+    // Each row has the log's batches (`i` for idempotent, `p` for plain), the range of batch
+    // indexes to salvage, and the indexes that should be saved.
     for (batches, range, expected) in [
         ("ppppppppp", 1..8, vec![1, 2, 3, 4, 5, 6, 7]),
         ("ppppppppp", 0..3, vec![0, 1, 2]),
@@ -179,7 +180,9 @@ fn what_was_acknowledged_alone_is_saved_without_idempotent_batches() {
     }
 }
 
-/// The records can return from another replica, be committed, and be lost to an unclean election.
+/// Records saved after `acks=1` writes can be fetched again from another replica, be committed, and
+/// then be truncated after an unclean election. They must then be saved again, with the idempotent
+/// batches.
 #[test]
 fn an_item_without_idempotent_batches_does_not_stand_in_for_a_whole_one() {
     let disk = SimDir::new(1);

@@ -11,7 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
 
 const API_VERSIONS: i16 = 18;
 
-/// Answers the first request, whose first byte has been read, if it is ApiVersions.
+/// Reads a Kafka client's first request, whose first byte the caller has already consumed. If it is
+/// ApiVersions, replies that no API is supported.
 pub(super) async fn refuse(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
     stream.read_exact(&mut [0; 3]).await?;
     let (api, version) = (stream.read_i16().await?, stream.read_i16().await?);

@@ -33,7 +33,8 @@ pub(super) struct Trust {
     revocations: Revocations,
     /// Chains by their leaf, so that a returning peer costs no parsing and no path validation.
     accepted: Mutex<HashMap<Vec<u8>, Accepted>>,
-    /// The subject of the first entry that signed a peer's certificate without being an authority.
+    /// The subject of the first trusted certificate that signed a peer's certificate without being
+    /// a certificate authority.
     pub(super) unusable_issuer: OnceLock<String>,
 }
 
@@ -217,7 +218,7 @@ impl Trust {
                 Ok(path) => return Ok(path),
                 // The error of an unrelated certificate with the issuer's name would mislead.
                 Err(error) if children.any(|child| child.is_issued_by(trusted)) => {
-                    // A trusted certificate that a peer has itself logged in with is not meant to
+                    // A trusted certificate that a peer has presented as its own is not meant to
                     // issue certificates, so it is not reported as an unusable issuer.
                     if entry.anchor().is_none() && !self.accepted().contains_key(&*entry.der) {
                         self.unusable_issuer.get_or_init(|| trusted.subject());

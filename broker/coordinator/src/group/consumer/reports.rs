@@ -1,4 +1,5 @@
-//! Decides whether a member's report of its partitions can count as a revocation.
+//! Decides whether the owned partitions that a member lists in a heartbeat (its report) prove that
+//! the member has revoked the other partitions.
 //!
 //! librdkafka and Java report the last assignment that they have finished applying, and finish
 //! applying an assignment that they have begun even if a newer one arrives. So a member may still
@@ -17,33 +18,38 @@ use super::topics::Topics;
 use super::{Heartbeat, JOIN_EPOCH};
 use crate::records::consumer::{Current, Partitions};
 
-/// How long to wait for a member to report partitions that it has to give up.
+/// How long the coordinator waits for a member to confirm that it owns the partitions that it must
+/// revoke.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one member has reported to this coordinator. It is not stored: a new coordinator assumes
-/// that nothing was reported, which at worst repeats an assignment and its revocation.
+/// The owned partitions that one member has listed in its heartbeats. This state is kept only in
+/// memory: a new coordinator assumes that the member has listed nothing, which at worst repeats an
+/// assignment and its revocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reports {
     last: Partitions,
     wait: Wait,
 }
 
-/// The wait for a member to report partitions that it has to give up.
+/// The state of the coordinator's wait for a member to confirm that it owns the partitions that it
+/// must revoke.
 #[derive(Clone, Copy, Debug, Default)]
 enum Wait {
     #[default]
     None,
-    /// Since this time, every heartbeat has had a report that omits the partitions.
+    /// Since this time, every heartbeat has listed owned partitions, but not those to be revoked.
     Omitted(Monotonic),
-    /// Since this time, no heartbeat has had a report.
+    /// Since this time, no heartbeat has listed the member's owned partitions.
     Silent(Monotonic),
-    /// The partitions were offered to the member again, because its heartbeats had no report.
+    /// The partitions to be revoked were assigned to the member again, because its heartbeats did
+    /// not list its owned partitions.
     Reminded,
 }
 
 impl Reports {
-    /// Records the heartbeat's report. Returns the member's next state if it must keep partitions
-    /// that it has not acknowledged, and `None` if it can be reconciled as usual.
+    /// Records the owned partitions that `heartbeat` lists. Returns the member's next state if it
+    /// must keep partitions that it has not acknowledged, and `None` if it can be reconciled as
+    /// usual.
     #[cfg_attr(feature = "mutations", without(StaleReportsRevoke => None))]
     pub(super) fn keep_unacknowledged(
         &mut self,
@@ -53,12 +59,13 @@ impl Reports {
         topics: &dyn Topics,
         now: Monotonic,
     ) -> Option<Current> {
-        // The partitions of a deleted topic get no other owner, and cannot be taken.
+        // Ignore the partitions of deleted topics: no member can start to consume them.
         let any_exists =
             |partitions: &Partitions| partitions.keys().any(|id| topics.name(*id).is_some());
         let pending = &current.pending_revocation;
-        // If the member's last report had one of the pending partitions, the member has applied
-        // that assignment. A later report without the partition then proves the whole revocation.
+        // If the member last reported owning one of the partitions pending revocation, it has
+        // applied the assignment that contained them. A later report without that partition then
+        // proves that the member has revoked them all.
         let is_unacknowledged = any_exists(pending) && common(pending, &self.last).is_empty();
         let Some(owned) = &heartbeat.owned else {
             return (is_unacknowledged && self.is_reminder_due(now)).then(|| restored(current));
@@ -72,8 +79,9 @@ impl Reports {
             return None;
         }
         let is_overdue = now.since(since) >= ACKNOWLEDGE_TIMEOUT;
-        // Clients send a full heartbeat after any error, whatever they are doing. Other reports
-        // are sent only when an assignment has been applied.
+        // A client sends a full heartbeat (one with all fields set) after any error, even while it
+        // is still applying an assignment. Other heartbeats list the owned partitions only after an
+        // assignment has been applied.
         if is_unacknowledged && heartbeat.is_full() && !is_overdue {
             self.wait = Wait::Omitted(since);
             return Some(restored(current));
@@ -95,8 +103,9 @@ impl Reports {
         Some(next)
     }
 
-    /// Returns whether to offer the partitions again. Returns `true` only once per period without
-    /// reports, because each offer restarts the member's rebalance timeout.
+    /// Returns whether to assign the partitions pending revocation to the member again. Returns
+    /// `true` only once while the member's heartbeats list no owned partitions, because each such
+    /// assignment restarts the member's rebalance timeout.
     fn is_reminder_due(&mut self, now: Monotonic) -> bool {
         match self.wait {
             Wait::None | Wait::Omitted(_) => self.wait = Wait::Silent(now),

@@ -16,7 +16,8 @@ pub const NAME: &str = "simple";
 /// A member's topics, and the partitions that it keeps as far as the balance allows.
 #[derive(Debug)]
 pub(crate) struct Subscriber<'a> {
-    /// The member has stopped fetching. It keeps its partitions, so that it can be seen to resume.
+    /// Whether the member has stopped fetching. A stalled member keeps its partitions, so that the
+    /// brokers notice when it fetches again.
     pub is_stalled: bool,
     pub topics: BTreeSet<TopicId>,
     pub previous: &'a Partitions,
@@ -52,7 +53,8 @@ pub(crate) fn assign(partitions: &Partitions, members: &[Subscriber<'_>]) -> Vec
     assignments
 }
 
-/// Adds one of the `active` members, round-robin, to each partition that has no active member.
+/// `readers` lists the members assigned to each partition. Adds one of the `active` (still
+/// fetching) members, round-robin, to each partition that has no active member.
 fn add_substitutes(readers: &mut [BTreeSet<usize>], active: &[usize]) {
     let unread = readers
         .iter_mut()

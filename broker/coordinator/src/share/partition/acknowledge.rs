@@ -14,8 +14,9 @@ impl SharePartition {
     /// Applies one request's acknowledgements for this partition.
     ///
     /// # Errors
-    /// If any of them is invalid. Only accepts that come after the lock has expired take effect
-    /// then: a slow worker would otherwise repeat a whole poll because another has one of its records.
+    /// If any acknowledgement is invalid. The request then has no effect, except that it still
+    /// accepts records whose lock has expired. Otherwise a slow worker would repeat a whole poll
+    /// because one of the records has gone to another worker.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -53,8 +54,9 @@ impl SharePartition {
         Ok(self.confirmation_ticket())
     }
 
-    /// Makes the records of a session that its client has closed available at once. The delivery
-    /// counts, because a worker that crashes usually closes its consumer.
+    /// Releases the records of `member` immediately, because its client has closed the share
+    /// session. The delivery counts towards the delivery limit, because a worker that crashes
+    /// usually closes its consumer.
     pub fn session_closed(&mut self, member: &str, now: Now) -> Ticket {
         self.tick(now);
         self.member_limits.remove(member);
@@ -94,7 +96,8 @@ impl SharePartition {
         span.into_iter().chain(pause).min()
     }
 
-    /// Ends the pauses, locks and backoffs that are due.
+    /// Resumes paused keys, expires record locks and ends retry backoffs, if their deadlines have
+    /// passed.
     pub fn tick(&mut self, now: Now) {
         while let Some((at, member)) = self.window.keys().next_resume()
             && at <= now.monotonic
@@ -155,8 +158,8 @@ impl SharePartition {
         }
     }
 
-    /// Doubles the limit on held records for a member that has used less than a third of its lock's
-    /// duration.
+    /// Doubles the number of records that `member` may have locked, if less than a third of the
+    /// lock duration has passed since it acquired its records.
     fn raise_member_limit(&mut self, member: &str, now: Now) {
         let Some(limit) = self.member_limits.get_mut(member) else {
             return;

@@ -78,8 +78,9 @@ impl SharePartition {
         resolved
     }
 
-    /// Returns the lowest failed record that retention must keep until its dead letter is written.
-    /// While `letters_fail`, retention does not wait for records whose dead letter is already due.
+    /// Returns the offset of the first failed record that retention must keep until the record is
+    /// written to the dead-letter topic. If such writes are failing (`letters_fail`), records that
+    /// only wait for that write are not kept.
     pub fn retention_hold(&self, letters_fail: bool) -> Option<Offset> {
         self.settings.dead_letter_topic.as_ref()?;
         let blocked = self
@@ -91,8 +92,8 @@ impl SharePartition {
         blocked.into_iter().chain(due).map(|span| span.first).min()
     }
 
-    /// Makes the dead letters of the blocked records below `end` due, because retention is waiting
-    /// to remove the records. Returns how many there were.
+    /// Schedules the blocked records below `end` for dead-lettering, because retention is waiting
+    /// to remove them. Returns the number of these records.
     pub fn expire_blocked(&mut self, end: Offset) -> u64 {
         if self.settings.dead_letter_topic.is_none() {
             return 0;
@@ -100,8 +101,9 @@ impl SharePartition {
         self.resolve_range(Resolution::Skip, Offset::ZERO, end.plus(-1))
     }
 
-    /// A record that is being retried keeps its lock, because the later records of its key must not
-    /// be delivered meanwhile.
+    /// Returns the ranges of blocked records between `from` and `to`. A record that a worker is
+    /// retrying keeps its lock, because the later records of its key must not be delivered
+    /// meanwhile.
     fn blocked_ranges(&self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         let blocked = self
             .window
@@ -110,7 +112,8 @@ impl SharePartition {
         ranges_of(blocked.filter(|span| span.lock().is_none()))
     }
 
-    /// Like [`Self::change`], and counts the records that `rule` gives up without a dead letter.
+    /// Like [`Self::change`], but also counts the failed records that `rule` discards without
+    /// dead-lettering them.
     pub(super) fn change_failed(
         &mut self,
         first: Offset,

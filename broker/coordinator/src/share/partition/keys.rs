@@ -70,7 +70,8 @@ impl Keys {
         key.flat_map(move |key| self.records_from(*key, offset.plus(1)))
     }
 
-    /// Pauses the key of the record at `offset`, of which `member` may have a duplicate.
+    /// Stops delivering records with the same key as the record at `offset`, because `member` may
+    /// still have a duplicate of that record to process.
     pub fn pause(&mut self, offset: Offset, member: &str, until: Monotonic) {
         if let Some(key) = self.by_offset.get(&offset) {
             let pause = self.pauses.entry(member.into()).or_default();
@@ -79,7 +80,8 @@ impl Keys {
         }
     }
 
-    /// Ends the pause of `member`'s keys, and returns their oldest records.
+    /// Resumes the keys that were paused for `member`, and returns the offset of each key's oldest
+    /// record.
     pub fn resume(&mut self, member: &str) -> Vec<Offset> {
         let pause = self.pauses.remove(member).unwrap_or_default();
         let keys = pause.keys.into_iter();
@@ -94,7 +96,8 @@ impl Keys {
         })
     }
 
-    /// Returns the pause that ends first, with its member.
+    /// Returns the earliest time at which paused keys resume, and the member that they were paused
+    /// for.
     pub fn next_resume(&self) -> Option<(Monotonic, Arc<str>)> {
         let (member, pause) = self.pauses.iter().min_by_key(|(_, pause)| pause.until)?;
         Some((pause.until, Arc::clone(member)))

@@ -10,8 +10,9 @@ use super::span::Span;
 use super::types::{Acquired, Batch, Isolation, Ticket};
 use super::window::ranges_of;
 
-/// How many polls in a row may go to retries. A retried record has a poll of its own, while one
-/// poll can take hundreds of other records. So retries need most polls to catch up after an outage.
+/// How many consecutive polls may be used for records that are retried beyond the delivery limit.
+/// Each such record needs a poll to itself, while one poll can carry hundreds of other records. So
+/// the retries need most of the polls to catch up after an outage.
 const RETRY_POLLS: u8 = 4;
 
 impl SharePartition {
@@ -56,8 +57,9 @@ impl SharePartition {
             .next_last_delivery(isolation)
             .filter(|_| max_records > 0)
         {
-            // A last delivery goes only to a member that holds no records. Return without adding
-            // other records, or a member that fetches ahead would always hold some.
+            // A record on its last delivery attempt goes only to a member that has no records
+            // locked. Return without adding other records, or a member that prefetches would always
+            // have some locked.
             if self.window.locked_by(member).next().is_none() && self.free_locks() > 0 {
                 heads.push(last);
             }
@@ -76,9 +78,9 @@ impl SharePartition {
         heads
     }
 
-    /// Returns the head (the oldest record of a key) that is due for a poll of its own. Records
-    /// that are retried beyond the delivery limit take turns with the ordinary heads, so that
-    /// neither kind starves the other.
+    /// Returns the next record that must be delivered alone in a poll, chosen among the oldest
+    /// records of the keys. Records that are retried beyond the delivery limit take turns with
+    /// ordinary records, so that neither kind starves the other.
     fn next_last_delivery(&self, isolation: Isolation) -> Option<Offset> {
         let heads = self.window.available_heads();
         let is_their_turn = self.retry_polls > 0 || heads.ordinary.is_empty();
@@ -119,8 +121,8 @@ impl SharePartition {
         Acquired { ranges, ticket }
     }
 
-    /// Notes whether a poll went to an ordinary record or to a retry, so that the two kinds take
-    /// turns.
+    /// Notes whether a poll delivered an ordinary record or one that is retried beyond the delivery
+    /// limit, so that the two kinds take turns. `head` is the record's offset.
     fn count_poll(&mut self, head: Offset) {
         let heads = self.window.available_heads();
         if heads.ordinary.contains(&head) {
@@ -130,8 +132,8 @@ impl SharePartition {
         }
     }
 
-    /// Gives the next poll to the ordinary heads if a retry is released again, so that records
-    /// which keep failing take at most half of a worker's polls.
+    /// Gives the next poll to ordinary records if the `released` record is being retried beyond the
+    /// delivery limit. Records that keep failing thus take at most half of a worker's polls.
     pub(super) fn end_turn_of_retries(&mut self, released: Offset) {
         let span = self.window.get(released);
         if span.is_some_and(|span| self.window.limit().is_retrying(span)) {
@@ -157,8 +159,8 @@ impl SharePartition {
         }
     }
 
-    /// Resumes the keys that wait for `member`'s next fetch. Returns whether records may have
-    /// become available.
+    /// Resumes delivery for the keys that were paused until `member`'s next fetch. Returns whether
+    /// records may have become available.
     pub fn fetch_started(&mut self, member: &str) -> bool {
         self.window.resume_keys(member)
     }

@@ -28,16 +28,18 @@ pub(super) struct Span {
     /// Set once a delivery ended without an acknowledgement: the maximum size of a poll that
     /// includes one of these records.
     pub max_poll: Option<u32>,
-    /// The member whose lock expired, until the records are delivered again. It may still accept them.
+    /// The member whose lock on these records expired. That member may still accept the records
+    /// until they are delivered again.
     pub late_holder: Option<Arc<str>>,
-    /// The last delivery went to the member that already had the lock, which may now have two copies.
+    /// Whether the latest delivery went to the member that already had the lock. That member may
+    /// now have two copies of the records.
     pub repeated: bool,
 }
 
 /// How a delivery ended without an accept or a reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The worker released the records, so they did not crash it.
+    /// The worker released the records explicitly, which shows that they did not crash the worker.
     Released,
     Closed,
     /// The lock expired, or the connection was lost.
@@ -60,8 +62,8 @@ pub(super) struct Lock {
     pub until: Monotonic,
     /// False once the holder's session is lost. It must then fetch the record again.
     pub connected: bool,
-    /// Whether the lock was granted before this share-partition was loaded. If such a delivery
-    /// ends, the cause is a broker and not the worker.
+    /// Whether the lock was granted before this share-partition was loaded. If such a lock is lost,
+    /// the broker is to blame and not the worker.
     pub inherited: bool,
 }
 
@@ -75,7 +77,8 @@ pub(super) struct FailurePolicy {
     next_write: Ticket,
 }
 
-/// How often a record is delivered, and whether it then holds back its key.
+/// The maximum number of delivery attempts of a record, and whether a record that has used them all
+/// blocks the later records with its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DeliveryLimit {
     attempts: i16,
@@ -90,21 +93,22 @@ impl DeliveryLimit {
         }
     }
 
-    /// Whether the current or next delivery can make the records fail. Such a delivery has a poll
-    /// of its own, so that a record that crashes its worker cannot make another record fail
-    /// (KAFKA-19903).
+    /// Whether the current or next delivery of `span` is its last allowed attempt. A record on its
+    /// last attempt is delivered alone in a poll, so that a record that crashes its worker cannot
+    /// make another record fail (KAFKA-19903).
     pub fn is_last_delivery(self, span: &Span) -> bool {
         span.ended_attempts() >= self.attempts - 1
     }
 
-    /// Whether the records have reached the delivery limit by being released, and are still
-    /// retried.
+    /// Whether workers have released the records of `span` until they reached the delivery limit,
+    /// and the records are still being redelivered.
     pub fn is_retrying(self, span: &Span) -> bool {
         let is_parked = matches!(span.state, State::Blocked(_) | State::LetterDue(..));
         self.blocks && !is_parked && span.ended_attempts() >= self.attempts
     }
 
-    /// Returns why the records hold back their key, if they have failed.
+    /// If the records of `span` have failed and block the later records with their key, returns the
+    /// cause of the failure.
     pub fn blocking_cause(self, span: &Span) -> Option<Cause> {
         match span.state {
             State::Blocked(cause) => Some(cause),
@@ -172,14 +176,14 @@ impl Span {
             .is_some_and(|lock| lock.connected && &*lock.member == member)
     }
 
-    /// Whether a fetch with this `isolation` is sure enough to give the records a poll of their
-    /// own, which their last delivery attempt needs.
+    /// Whether a fetch with this `isolation` may carry the last delivery attempt of these records.
+    /// Such an attempt must reach the application in a poll with no other records.
     pub fn is_isolated_by(&self, isolation: Isolation) -> bool {
         isolation == Isolation::Poll
             || (isolation == Isolation::Response && self.max_poll.is_none())
     }
 
-    /// Whether `member` may accept the records although its lock has expired.
+    /// Whether `member` may accept the records although the member's lock on them has expired.
     pub fn awaits_late_accept(&self, member: &str) -> bool {
         self.late_holder.as_deref() == Some(member) && !self.is_letter_due()
     }
@@ -259,7 +263,8 @@ impl Span {
             .then(|| self.with(State::LetterDue(cause, policy.next_write)))
     }
 
-    /// Keeps a removed record while a worker holds it, or until its dead letter is written.
+    /// Handles the removal of these records from the log. They stay tracked while a worker has them
+    /// locked, or until they are dead-lettered.
     #[cfg_attr(feature = "mutations", without(ShareRemovalFreesKey if self.lock().is_some() => None))]
     pub fn after_removal(mut self, policy: FailurePolicy) -> Option<Self> {
         self.removed = true;

@@ -53,7 +53,8 @@ impl SharePartition {
         status
     }
 
-    /// Returns what has happened since the last call.
+    /// Returns the expired locks and discarded records counted since the last call, and resets the
+    /// counts.
     pub fn take_incidents(&mut self) -> Incidents {
         std::mem::take(&mut self.incidents)
     }

@@ -45,7 +45,8 @@ pub struct FetchLimits {
 /// own. A record's last delivery attempt needs such a poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// The response has records of another partition.
+    /// The fetch response already has records of another partition, so the record would share its
+    /// poll.
     None,
     /// The response is empty, but the member has just started. If the member is in a crash loop,
     /// other brokers may be sending it the record that crashes it, and its client may merge their
@@ -55,12 +56,13 @@ pub enum Isolation {
     Poll,
 }
 
-/// The expired locks and discarded records since the last collection, for metrics and health.
+/// The expired locks and discarded records that have not yet been passed to the metrics and health
+/// checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Incidents {
-    /// The records whose lock expired while their member was connected.
+    /// The number of records whose lock expired while their member was connected.
     pub expired_locks: u64,
-    /// The records that failed in a group without a dead-letter topic.
+    /// The number of failed records that were discarded because the group has no dead-letter topic.
     pub discarded: u64,
     pub first_discarded: Option<Offset>,
 }

@@ -6,8 +6,9 @@ use super::SharePartition;
 use super::span::{Lock, Span};
 use super::types::{Acquired, AcquiredRange, Batch, FetchLimits, Isolation};
 
-/// A fetch may exceed the lock limit to complete a batch, but the window has at most this many
-/// unfinished offsets. Each can become a stored range, and all ranges must fit one state record.
+/// The maximum number of unfinished offsets in the in-flight window, even when a fetch exceeds the
+/// lock limit to complete a batch. Each offset can become a separate stored range, and all ranges
+/// must fit in one share state record.
 const MAX_WINDOW_OFFSETS: i64 = 20_000;
 
 /// One fetch in progress.
@@ -21,7 +22,8 @@ struct Fetch<'a> {
 }
 
 impl SharePartition {
-    /// Whether `member` may call [`Self::acquire`] now. A last delivery needs a poll of its own.
+    /// Whether `member` may call [`Self::acquire`] now. A record on its last delivery attempt must
+    /// be the only record in the member's poll.
     pub fn may_acquire(&self, member: &str, isolation: Isolation) -> bool {
         let next = self.window.available_from(Offset::ZERO).next();
         match next.filter(|span| self.window.limit().is_last_delivery(span)) {

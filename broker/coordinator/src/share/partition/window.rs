@@ -69,7 +69,7 @@ impl Window {
         self.limit
     }
 
-    /// Sets the delivery limit, on which the indexes depend.
+    /// Sets the delivery limit, and rebuilds the window's indexes if the limit has changed.
     pub fn set_limit(&mut self, limit: DeliveryLimit) {
         if std::mem::replace(&mut self.limit, limit) != limit {
             self.blocked.clear();
@@ -206,7 +206,8 @@ impl Window {
         }
     }
 
-    /// Pauses the keys of the records from `first` to `last`, even after the records are finished.
+    /// Stops delivery for the keys of the records from `first` to `last`. The pause continues after
+    /// those records are finished.
     pub fn pause_keys(&mut self, first: Offset, last: Offset, member: &str, until: Monotonic) {
         for offset in self.keys.offsets(first, last) {
             self.keys.pause(offset, member, until);

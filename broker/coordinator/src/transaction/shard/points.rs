@@ -66,7 +66,7 @@ impl<T> Shard<T> {
         Some(&next.partitions)
     }
 
-    /// Whether a transaction that this coordinator's log still knows has included `topic`.
+    /// Whether any transaction in this coordinator's log, open or ended, has included `topic`.
     pub fn has_used(&self, topic: &str) -> bool {
         self.used_topics.contains(topic)
     }

@@ -1,4 +1,4 @@
-//! A log that restarted at an offset gets its earlier batches back.
+//! Tests of prepending the earlier batches to a log that starts at a later offset.
 
 use bytes::Bytes;
 use kuorum_protocol::record::{BatchBuilder, Codec};
@@ -9,7 +9,8 @@ use crate::disk::sim_dir::{PassingError, SimDir};
 use crate::producer_state::ProducerStates;
 use crate::testing::committed;
 
-/// A transaction is open here, and is aborted afterwards.
+/// The offset at which the prepended batches end and the existing log begins. A transaction is open
+/// at this offset, and is aborted later.
 const SPLIT: Offset = Offset(12);
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
 

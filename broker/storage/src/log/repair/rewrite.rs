@@ -144,8 +144,8 @@ pub(super) struct Rewrite<'a, R: Replica> {
     stale_snapshots: Offset,
     /// Whether the copy ends early. The rest of the last hole then becomes a segment of its own.
     is_full: bool,
-    /// The name of the file that keeps the bytes of a range that the repair gave up, if there is
-    /// such a range.
+    /// If the repair gave up a damaged range as lost, the name of the file that keeps that range's
+    /// bytes.
     set_aside: Option<String>,
 }
 
@@ -243,7 +243,8 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             )?;
             plan.dir.sync()?;
             // The writes above show that the disk works now. If the disk was failing all reads
-            // during the survey, the batches may be readable again, so check before giving them up.
+            // during the scan for damage, the batches may be readable again, so check before
+            // declaring them lost.
             let mut scan = Scan::new(&*plan.source.log, hole.start.position, hole.end.position);
             let readable = visit_valid(&mut scan, hole.offsets(), |_| Ok(ControlFlow::Break(())))?;
             if readable.offset > hole.start.offset {
@@ -259,7 +260,8 @@ impl<'a, R: Replica> Rewrite<'a, R> {
     }
 
     /// Returns the name under which the old file must be kept, if it has unreadable bytes that the
-    /// copy does not replace with batches. A copy of those bytes would hold only filler.
+    /// rewritten segment does not replace with batches. A copy of those bytes would hold only
+    /// filler.
     #[cfg_attr(feature = "mutations", without(UnreadableFileIsDropped => None))]
     fn name_for_old_file(&self) -> Option<String> {
         let left = self.output.segment.holes.first();

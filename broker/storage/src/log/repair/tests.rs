@@ -294,7 +294,7 @@ fn assert_same(node: &Node, sound: &Node, row: &str) {
     }
 }
 
-/// A disk that fails all reads for a moment makes a survey find holes that are not there.
+/// If a disk briefly fails all reads, a scan for damage reports ranges that are in fact intact.
 #[test]
 fn a_range_that_is_readable_again_is_not_given_up() {
     let (nodes, [sound]) = (cluster::<1>(1, false), cluster::<1>(1, false));

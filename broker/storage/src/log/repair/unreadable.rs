@@ -2,7 +2,7 @@
 //! because such an error can be temporary.
 //!
 //! Invariant: bytes that no other replica has stay in their file for [`RETRY_TIME`]. If they are
-//! given up after that, the file is kept.
+//! declared lost after that, the file is kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,17 +19,18 @@ use crate::segment::scan::Scan;
 
 const RETRY_TIME: Duration = Duration::from_secs(10 * 60);
 
-/// Whether a segment's holes may be readable later.
+/// Whether a segment's damaged ranges (holes) may become readable later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reads {
-    /// No read of the segment's file has failed, or the segment has no holes.
+    /// No read of the segment's file has failed, or the segment has no damaged ranges.
     Succeeded,
     Retried,
-    /// The retries have ended.
+    /// Reads of the segment's file have failed, and are no longer retried.
     Failed,
 }
 
-/// The retries of each unreadable hole, by its first and its end offset.
+/// The retry state of each unreadable range of the log, keyed by the range's first offset and end
+/// offset.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Retries(BTreeMap<(Offset, Offset), Retry>);
 
@@ -50,8 +51,9 @@ impl Retry {
         }
     }
 
-    /// An operator who reassigns the partition to the damaged replica alone asks for the range to
-    /// be given up, so such a reassignment ends the retries too.
+    /// Whether to stop retrying an unreadable range. Retries end after `RETRY_TIME`. They also end
+    /// if an operator reassigns the partition to the damaged replica alone, which is how the
+    /// operator accepts the loss.
     #[cfg_attr(feature = "mutations", without(UnreadableIsGivenUpAtOnce => true))]
     fn ends(self, progress: Progress) -> bool {
         progress.now.since(self.since) >= RETRY_TIME
@@ -64,7 +66,8 @@ fn key(hole: &Hole) -> (Offset, Offset) {
 }
 
 impl<D: Dir> Log<D> {
-    /// Returns the holes of `segment` that have records and may be due to a failed read.
+    /// Returns the damaged ranges of `segment` that end after the log start and may be due to a
+    /// failed read.
     fn unreadable_holes(&self, segment: &Segment<D>) -> Vec<Hole> {
         let mut holes = segment.holes.clone();
         holes.retain(|hole| segment.log.has_failed_reads() && hole.end.offset > self.start.at);
@@ -80,7 +83,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Advances the retries to the time of `progress`. Returns the unreadable holes with their files.
+    /// Updates the retry state of the unreadable ranges to the time `progress.now`. Returns each of
+    /// those ranges with its segment's file.
     fn update_retries(&mut self, progress: Progress) -> Vec<(Arc<D::File>, Hole)> {
         let mut holes = Vec::new();
         for segment in self.damaged_segments() {
@@ -98,8 +102,8 @@ impl<D: Dir> Log<D> {
     }
 }
 
-/// Reads the unreadable holes without the lock. Returns whether one of them now has a valid batch,
-/// in which case its segment awaits another survey.
+/// Reads the log's unreadable ranges again, without holding the log's lock. Returns whether one of
+/// them now has a valid batch, in which case its segment will be scanned for damage again.
 pub(super) fn read_again(replica: &impl Replica) -> Result<bool> {
     let holes = replica.with(|log, progress| log.update_retries(progress));
     for (file, hole) in holes.ok_or(RepairError::Offline)? {

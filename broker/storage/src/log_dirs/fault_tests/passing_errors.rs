@@ -17,7 +17,7 @@ use crate::{PassingError, ReadError};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// More failed attempts than a simulated disk waits for.
+/// A number of consecutive failed attempts that exceeds the retries of a simulated disk.
 const TOO_LONG: u64 = 60;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -148,8 +148,9 @@ impl Broker {
         Ok(log.checkpointed(point)?)
     }
 
-    /// Truncates to a leader that has ten transactions. A cut inside a damaged range drops all of
-    /// its bytes, and the leader supplies the batches before the cut.
+    /// Truncates the log to match a leader that has ten transactions. Truncating inside a damaged
+    /// range drops the whole range, and the leader then supplies the batches before the truncation
+    /// point.
     fn truncate_to_leader(&self) -> Outcome {
         self.log.borrow_mut().truncate_to(Offset(20))?;
         if self.log.borrow().damaged_at().is_some() {
@@ -161,7 +162,8 @@ impl Broker {
         Ok(())
     }
 
-    /// As in the cleaner, an error before the swap only ends the round.
+    /// Runs one round of compaction. As in the broker's log cleaner, an error before the new
+    /// segment is swapped in only ends the round.
     fn compact(&self) -> Outcome {
         let log = &mut *self.log.borrow_mut();
         let round = log.plan_compaction(log.end_offset(), Timestamp(1));
@@ -187,7 +189,8 @@ impl Broker {
         Ok(true)
     }
 
-    /// Takes repair steps until the log is whole, or one fails. Returns the ranges given up.
+    /// Runs repair steps until the log has no damage or a step fails. Returns the ranges that were
+    /// declared lost.
     fn repair(&self, other: Option<&Self>) -> Result<Vec<std::ops::Range<Offset>>, RepairError> {
         let mut given_up = Vec::new();
         for _ in 0..100 {
@@ -204,7 +207,8 @@ impl Broker {
         panic!("the repair does not end");
     }
 
-    /// Repairs what a read finds. As in a broker, a step that fails is taken again later.
+    /// Reads the whole log and repairs any damage found. As in a broker, a failed repair step is
+    /// retried later.
     fn read_and_repair(&self) -> Outcome {
         self.read()?;
         if let Ok(given_up) = self.repair(None) {
@@ -236,7 +240,7 @@ struct Life {
     broker: Option<Broker>,
     /// The committed records that were flushed, and that retention may not delete.
     acknowledged: Vec<i64>,
-    /// Whether a start has reported lost records.
+    /// Whether recovery reported lost records at any startup.
     is_short: bool,
 }
 
@@ -296,8 +300,8 @@ impl Life {
         self.start(disk)
     }
 
-    /// Checks that a consumer gets every acknowledged record, unless a start reported the loss and
-    /// kept the file.
+    /// Checks that a consumer gets every acknowledged record, unless recovery at startup reported
+    /// the loss and kept the file.
     fn check(&self, row: &str) {
         let broker = self.broker();
         for _ in 0..10 {
@@ -321,7 +325,7 @@ impl Life {
     }
 }
 
-/// Returns the base offsets of the batches in the files that were set aside.
+/// Returns the base offsets of the batches in the `.damaged` files.
 fn set_aside_offsets(broker: &Broker) -> Vec<i64> {
     let (dir, mut offsets) = (broker.log.borrow().dir().clone(), Vec::new());
     for entry in dir.list().unwrap() {
@@ -334,7 +338,8 @@ fn set_aside_offsets(broker: &Broker) -> Vec<i64> {
     offsets
 }
 
-/// Runs a life once for each operation that `error` can hit, failing `attempts` in a row from there.
+/// Runs the `Life` scenario once for each disk operation that `error` can hit. Each run fails
+/// `attempts` consecutive attempts, starting at that operation.
 fn at_each_operation(error: PassingError, attempts: u64) {
     let (disk, mut life) = (formatted(), Life::default());
     disk.fail_attempts(error, 0..0);
@@ -351,8 +356,9 @@ fn at_each_operation(error: PassingError, attempts: u64) {
     );
 }
 
-/// Checks that the log works with all its records after the error, unless its directory is offline,
-/// and that it has them after a power cut in any case.
+/// Runs the `Life` scenario with `error` injected. Checks that the log then works and has all its
+/// records, unless its directory is offline. Also checks that the records survive a power cut in
+/// either case.
 fn live_through(error: PassingError, failing: std::ops::Range<u64>) {
     let (disk, mut life) = (formatted(), Life::default());
     let row = format!("{error:?} at attempts {failing:?}");

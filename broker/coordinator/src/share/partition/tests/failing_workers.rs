@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The ways in which a worker can lose a poll.
+/// The ways in which a crashed worker loses its records: its session closes, its connection drops,
+/// or it stays silent until the lock expires.
 const CRASHES: [fn(&mut Queue, &str); 3] = [
     Queue::close,
     |queue, member| queue.partition.connection_lost(member, queue.now),
@@ -17,7 +18,7 @@ fn offsets(acquired: &Acquired) -> Vec<i64> {
         .collect()
 }
 
-// KAFKA-19903
+// A record that crashes its worker must not use up other records' delivery attempts (KAFKA-19903).
 #[test]
 fn only_the_record_that_crashes_its_worker_reaches_the_limit() {
     for (limit, poison) in (2..=6).flat_map(|limit| (0..9).map(move |poison| (limit, poison))) {
@@ -30,7 +31,7 @@ fn only_the_record_that_crashes_its_worker_reaches_the_limit() {
                 assert!(queue.partition.configure(settings));
                 let mut crashes = 0;
                 for _ in 0..40 {
-                    // The worker fetches ahead once.
+                    // The worker prefetches, so it has the records of two fetches locked.
                     let member = format!("m{crashes}");
                     let mut held = offsets(&queue.acquire(&member, 5));
                     held.extend(offsets(&queue.acquire(&member, 5)));
@@ -121,7 +122,7 @@ fn a_member_whose_locks_expired_gets_fewer_records_until_it_is_fast() {
     }
 }
 
-/// Returns a queue whose record 0 was released until it reached the limit.
+/// Returns a queue whose record 0 was released until it reached the delivery limit.
 fn retrying(adjust: fn(&mut ShareSettings)) -> Queue {
     let mut queue = Queue::ordered("aa", |settings| {
         adjust(settings);
@@ -181,7 +182,8 @@ fn the_backoff_keeps_doubling_beyond_the_limit() {
 
 #[test]
 fn retries_and_new_records_take_turns() {
-    // How the worker answers retries, and whether each poll has a retry or new records.
+    // Each row has the worker's acknowledgement of retried records, and one letter per poll: `r` if
+    // it delivers a retried record, `n` if it delivers new records.
     for (answer, expected) in [(ACCEPT, "rrrrnrrnn"), (RELEASE, "rnrnrnrnr")] {
         let mut queue = Queue::ordered("abcdef", |settings| settings.delivery_limit = 2);
         while let [first, .., last] | [first @ last] = offsets(&queue.acquire("m", 9))[..] {
@@ -210,7 +212,7 @@ fn a_queue_with_steady_traffic_catches_up_within_a_minute_after_an_outage() {
     const POLL_MS: u64 = 100;
     const RECORDS_PER_POLL: i64 = 5;
     const OUTAGE_POLLS: i64 = 250;
-    // The first row has the defaults of an ordered group.
+    // The first row has the default backoffs of a key-ordered share group.
     for row @ (backoff_ms, backoff_max_ms) in [(1_000, 60_000), (100, 2_000), (0, 1_000)] {
         let mut queue = Queue::ordered("", |settings| {
             settings.retry_backoff = Duration::from_millis(backoff_ms);
