@@ -136,7 +136,7 @@ impl Overview {
     }
 
     /// If the group has had members for `FIRST_COMMIT_MS` without committing any offset, returns
-    /// the topics that they subscribe to.
+    /// the topics that they subscribe to. Console consumers are exempt.
     pub fn never_committed(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         // Kafka's console consumer disables offset commits when it generates its own group id.
         let is_by_design = self.group.starts_with("console-consumer-");

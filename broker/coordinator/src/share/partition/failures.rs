@@ -101,9 +101,9 @@ impl SharePartition {
         self.resolve_range(Resolution::Skip, Offset::ZERO, end.plus(-1))
     }
 
-    /// Returns the ranges of blocked records between `from` and `to`. A record that a worker is
-    /// retrying keeps its lock, because the later records of its key must not be delivered
-    /// meanwhile.
+    /// Returns the ranges of blocked records between `from` and `to` that no worker has locked. A
+    /// record that a worker is retrying keeps its lock, because the later records of its key must
+    /// not be delivered meanwhile.
     fn blocked_ranges(&self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         let blocked = self
             .window
