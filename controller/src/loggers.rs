@@ -1,7 +1,8 @@
 //! The names by which `KUORUM_LOG` selects the controller's modules.
 //!
-//! Operators write `kuorum_controller::quorum` or `kuorum_controller::admin`, whichever crate holds
-//! the module. `kuorum_controller` alone selects all three crates, because filters match by prefix.
+//! Operators write `kuorum_controller::quorum` or `kuorum_controller::admin`, regardless of which
+//! crate contains the module. `kuorum_controller` alone selects the controller's main, core and
+//! admin crates, because filters match by prefix.
 
 /// For each directive of `filter` that names a module of the controller, adds a directive with the
 /// module's real path. The original directive stays, because some modules log under that name.

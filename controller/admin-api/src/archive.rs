@@ -19,7 +19,8 @@ pub struct ArchiveStatus {
     /// The id of the newest restore point.
     pub newest_point: Option<String>,
     pub newest_point_age_ms: Option<u64>,
-    /// Null until the active controller has written a restore point and listed the objects.
+    /// The size of this cluster's archive. It is `null` until the active controller has written a
+    /// restore point and listed the archive's objects.
     #[serde(default)]
     pub size: Option<ArchiveSize>,
     /// The size of the current topics' records in chunks. Newer records are in restore points only.
@@ -28,19 +29,22 @@ pub struct ArchiveStatus {
     pub tiered_partitions: u64,
     /// The archives of the clusters that this one was restored from.
     pub sources: Vec<ArchiveSource>,
-    /// The restored partitions whose replicas still lack older records.
+    /// The number of restored partitions whose replicas have yet to download older records from the
+    /// archive.
     #[serde(default)]
     pub refilling_partitions: u64,
     /// The latest verification, without the texts of its problems.
     pub verification: Option<ArchiveJob>,
-    /// The last verification of a whole restore point of this cluster at this URL, by any controller.
+    /// The last time that any controller verified a whole restore point of this cluster, at the
+    /// archive's current URL.
     #[serde(default)]
     pub last_verified: Option<ArchiveVerified>,
     /// The part of the cluster's health that concerns the archive.
     pub health: Health,
 }
 
-/// All objects under the cluster's prefix: chunks, restore points and their newest records.
+/// The total size of this cluster's objects in the archive: archived log data (chunks), restore
+/// points, and the newest records that were uploaded for each restore point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveSize {
     pub bytes: u64,
@@ -49,7 +53,7 @@ pub struct ArchiveSize {
     pub at_ms: i64,
 }
 
-/// The result of a finished verification.
+/// The result of a finished verification of a restore point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveVerified {
     /// The id of the restore point.
@@ -74,7 +78,8 @@ pub struct ArchiveSource {
 pub enum ArchiveSourceState {
     /// Topics may have records only there.
     Needed,
-    /// The source's objects are copied, but no restore point records the copies yet.
+    /// The earlier cluster's objects have been copied into this cluster's archive, but no restore
+    /// point refers to the copies yet.
     NeededByPoints,
     /// This cluster no longer needs the original objects.
     Unneeded,

@@ -5,7 +5,8 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Filters for clients. Each broker applies them before it limits its report.
+/// Filters for the list of Kafka clients. Each broker applies the filters before it cuts its list
+/// to the maximum length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -16,7 +17,8 @@ pub struct ClientQuery {
     /// Only the clients with this client id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
-    /// Only the connections with a refusal or last error whose name contains this, in any case.
+    /// Selects only the connections that had a refusal or last error whose error name contains this
+    /// text, ignoring case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Only the connections that were refused in the last 15 minutes.
@@ -34,9 +36,9 @@ pub struct ConnectedClients {
     /// the last 15 minutes.
     #[serde(default)]
     pub totals: Vec<ClientTotal>,
-    /// The number of clients left out. Each broker reports at most 1,000 clients, beginning with
-    /// the refused, throttled or busy ones. The number includes disconnected clients that a broker
-    /// had no room to remember.
+    /// The number of clients that the list omits. Each broker reports at most 1,000 clients, and
+    /// prefers those that are refused, throttled or busy. The number includes disconnected clients
+    /// that a broker had no room to remember.
     pub omitted: usize,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
@@ -60,7 +62,7 @@ pub struct ConnectedClient {
     pub connections: usize,
     /// When the oldest connection was opened, in epoch milliseconds.
     pub since_ms: i64,
-    /// `null` if the broker's version does not count usage.
+    /// The client's traffic and errors, or `null` if the broker's release does not count them.
     #[serde(default)]
     pub usage: Option<ClientUsage>,
 }
@@ -70,11 +72,12 @@ pub struct ConnectedClient {
 pub struct ClientTotal {
     pub principal: String,
     pub client_id: Option<String>,
-    /// The first ten IP addresses.
+    /// The IP addresses from which the client connects, limited to ten.
     pub addresses: Vec<String>,
     /// The number of open connections.
     pub connections: usize,
-    /// `null` if no broker's version counts usage.
+    /// The client's traffic and errors, or `null` if its brokers run a release that does not count
+    /// them.
     pub usage: Option<ClientUsage>,
 }
 
@@ -108,17 +111,19 @@ pub struct ClientCounts {
 /// The error of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClientError {
-    /// In epoch milliseconds.
+    /// When the error occurred, in epoch milliseconds.
     pub at_ms: i64,
     /// The request's API, such as `Produce`.
     pub request: String,
     /// Kafka's name for the error, or `CONNECTION_CLOSED`.
     pub error: String,
-    /// `null` if the error concerns no topic, or the caller may not describe the topic.
+    /// The topic that the error concerns. It is `null` if there is none, or if the caller may not
+    /// describe the topic.
     pub topic: Option<String>,
 }
 
-/// The requests of one API and topic that got an error which the client's retries do not cure.
+/// A client's requests, for one API and topic, that failed with an error that retrying does not
+/// fix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClientRefusal {
     /// When the first request was refused, in epoch milliseconds.
@@ -131,7 +136,8 @@ pub struct ClientRefusal {
     pub request: String,
     /// Kafka's name for the error, or `CONNECTION_CLOSED`.
     pub error: String,
-    /// `null` if the error concerns no topic, or the caller may not describe the topic.
+    /// The topic that the error concerns. It is `null` if there is none, or if the caller may not
+    /// describe the topic.
     pub topic: Option<String>,
     /// The broker's reason for the last refusal; `null` if the broker gave no reason, or the caller
     /// may not describe the topic.

@@ -33,7 +33,8 @@ pub struct HealthReason {
     pub cause: String,
     /// How to fix the problem.
     pub cure: String,
-    /// `critical` or `warning` for a problem, and `notice` or `info` for a note.
+    /// The finding's severity: `critical` or `warning` for a problem, and `notice` or `info` for a
+    /// note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<String>,
     /// Who is at fault: `cluster` or `application`.
@@ -57,7 +58,8 @@ pub struct HealthNote {
     pub sample: Vec<String>,
     /// An explanation of the note.
     pub meaning: String,
-    /// `critical` or `warning` for a problem, and `notice` or `info` for a note.
+    /// The finding's severity: `critical` or `warning` for a problem, and `notice` or `info` for a
+    /// note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<String>,
     /// Who is at fault: `cluster` or `application`.

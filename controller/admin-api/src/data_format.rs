@@ -6,12 +6,13 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How to read a key or a value. If no format is given, data is shown as it is stored, or is
-/// decoded if it unambiguously names a schema.
+/// The format in which to display a record's key or value. If no format is given, data that
+/// unambiguously contains a schema id is decoded with that schema, and other data is shown as it is
+/// stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DataFormat {
-    /// UTF-8. Other bytes become U+FFFD.
+    /// UTF-8 text. Invalid bytes are shown as U+FFFD.
     Text,
     /// Four bytes, as Kafka's `IntegerSerializer` writes them.
     Int,
@@ -20,7 +21,8 @@ pub enum DataFormat {
     /// 16 bytes, or the text that Kafka's `UUIDSerializer` writes.
     Uuid,
     Hex,
-    /// Decode with the schema that the data names, even if the data could also be a long or a UUID.
+    /// Decodes the data with the registry schema whose id it contains, even if the data could also
+    /// be a long or a UUID.
     Registry,
 }
 

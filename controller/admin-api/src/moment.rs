@@ -28,12 +28,14 @@ pub const fn milliseconds(since_1970: i64) -> i64 {
     }
 }
 
-/// The start of 2000. Earlier times are mistakes, such as a date without dashes or a duration.
+/// The start of the year 2000, in epoch milliseconds. An earlier time is taken for a mistake: the
+/// user probably typed a duration, or a date without dashes.
 const EARLIEST: i64 = 946_684_800_000;
 /// How far ahead of the clock a time may be, in milliseconds: 366 days.
 pub const MAX_AHEAD: i64 = 366 * 86_400_000;
 
-/// Like [`milliseconds`], for a time that decides which records are read again, skipped or deleted.
+/// Converts a Unix timestamp like [`milliseconds`], but rejects an implausible time. Use this where
+/// the time decides which records are read again, skipped or deleted.
 ///
 /// # Errors
 /// If the time is before 2000, but not 0, or more than a year after `now`.
@@ -42,7 +44,7 @@ pub fn plausible(since_1970: i64, now: i64) -> Result<i64, String> {
     if time == 0 || (EARLIEST..=now.saturating_add(MAX_AHEAD)).contains(&time) {
         return Ok(time);
     }
-    // The mean length of a year is exact enough for a message.
+    // Dividing by the mean length of a year is exact enough for an error message.
     let year = 1970 + time / 31_556_952_000;
     Err(format!(
         "as a Unix timestamp, {since_1970} is in the year {year}"

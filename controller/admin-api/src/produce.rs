@@ -67,7 +67,8 @@ pub struct RecordSource {
 pub struct RecordProduced {
     pub topic: String,
     pub partition: i32,
-    /// Whether the partition was chosen because the resent record came from it.
+    /// Whether the record is a resent copy that was written to the partition from which the
+    /// original record came.
     #[serde(default)]
     pub is_original_partition: bool,
     /// `null` in a dry run.

@@ -30,7 +30,8 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub timestamp: Option<i64>,
-    /// Only records with exactly this key, as it is stored or decoded, or as an int, a long or a UUID.
+    /// Selects only the records with exactly this key. The text is compared with the stored key,
+    /// the decoded key, and the key read as an int, a long or a UUID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Only records whose key is exactly these hex-encoded bytes.
@@ -170,11 +171,12 @@ pub struct RecordData {
     /// The data, decoded with its schema from the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decoded: Option<DecodedData>,
-    /// The data in the requested format, if the format is `text`, `int`, `long` or `uuid`. In
-    /// lists, up to 4,096 bytes of the data.
+    /// The key or value in the requested format, if that format is `text`, `int`, `long` or `uuid`.
+    /// A list of records shows at most the first 4,096 bytes of the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub formatted: Option<String>,
-    /// Why data that seems to name a schema was not decoded, or is not in the requested format.
+    /// Why the data could not be decoded with the schema whose id it seems to contain, or could not
+    /// be shown in the requested format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decode_error: Option<String>,
 }

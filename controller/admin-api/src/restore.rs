@@ -19,7 +19,8 @@ pub struct TopicRestoreRequest {
     pub keep_existing_as: Option<String>,
     /// Whether to restore the topic although objects are missing from the archive.
     pub allow_missing: bool,
-    /// Whether the older records stay only in the archive, instead of returning to the replicas.
+    /// Whether the restore is a rehearsal, in which replicas do not download the older records from
+    /// the archive.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rehearsal: bool,
     pub dry_run: bool,
@@ -36,7 +37,7 @@ pub struct LostPartitionsRequest {
     pub dry_run: bool,
 }
 
-/// What a restore of lost partitions does.
+/// The plan for restoring the partitions whose replicas have all lost their logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LostPartitionsPlan {
     /// The id of the restore point.
@@ -53,8 +54,8 @@ pub struct LostPartitionsPlan {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct DeleteTopicQuery {
-    /// Whether to refuse to delete an archived topic if no restore point with all its records can
-    /// be taken.
+    /// Whether to refuse the deletion of an archived topic if a final restore point with all of the
+    /// topic's records cannot be taken.
     #[serde(default)]
     pub require_point: bool,
 }

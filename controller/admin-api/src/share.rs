@@ -22,16 +22,18 @@ pub struct ShareProgress {
     pub in_flight: Option<u64>,
     /// The keys whose oldest unfinished record has failed, and must be retried or skipped.
     pub blocked_keys: u64,
-    /// How many of `blocked_keys` are blocked by a record that workers have released, and that is
-    /// still retried after each backoff.
+    /// How many of the `blocked_keys` are waiting for a record that consumers have released, and
+    /// that is still being redelivered after each backoff.
     #[serde(default)]
     pub retrying_keys: u64,
-    /// The records whose lock expired while their member was connected. The leader resets the count
-    /// after five minutes without an expired lock.
+    /// The number of records whose acquisition lock expired while the member that held the lock was
+    /// still connected. The partition leader resets the count after five minutes without an expired
+    /// lock.
     #[serde(default)]
     pub expired_locks: u64,
-    /// The records that failed without a dead-letter topic. The leader resets the count after 24
-    /// hours without a discarded record.
+    /// The number of records that were discarded because their delivery failed and the group has no
+    /// dead-letter topic. The partition leader resets the count after 24 hours without a discarded
+    /// record.
     #[serde(default)]
     pub discarded: u64,
     /// The oldest 100 records that block a key.

@@ -36,7 +36,7 @@ pub struct Sizes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BrokerDisk {
     pub id: i32,
-    /// Includes other programs' files.
+    /// The used disk space, including the files of other programs.
     pub used_bytes: u64,
     pub available_bytes: u64,
 }

@@ -128,8 +128,8 @@ pub fn frames(
                         yield Ok(Bytes::from(text));
                     }
                     if has_more {
-                        // Yield to the runtime, because a fast reader of a long history would never
-                        // make this task wait.
+                        // Yield to the runtime. If the client reads a long event history quickly,
+                        // this task would otherwise never yield.
                         tokio::task::yield_now().await;
                         continue;
                     }

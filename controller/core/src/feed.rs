@@ -58,8 +58,9 @@ pub fn lines(
                     let moved = end > next;
                     next = next.max(end);
                     if more && next < quorum.published().applied_end() {
-                        // A fast reader never makes this task wait, so without yielding a few
-                        // feeds would keep the runtime from serving other connections.
+                        // Yield to the runtime. A task that streams the metadata log to a fast
+                        // reader never has to wait, so a few such tasks could keep the runtime from
+                        // serving other connections.
                         tokio::task::yield_now().await;
                         continue;
                     }

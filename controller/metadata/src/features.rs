@@ -35,8 +35,9 @@ pub const FEATURES: [Feature; 4] = [
         min_level: 0,
         max_level: 2,
     },
-    // `kuorum.version` controls which of Kuorum's own storage formats may be written. A cluster
-    // upgraded from a release without this feature stays at level 0 until an operator raises it.
+    // `kuorum.version` controls which of Kuorum's own storage formats may be written. If a cluster
+    // is upgraded from a release without this feature, the level stays at 0 until an operator
+    // raises it.
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,

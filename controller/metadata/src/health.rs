@@ -1,5 +1,6 @@
-//! The codes of the health report. Each is declared once, with its severity, meaning and remedy.
-//! `docs/health.md` and the gauge `kuorum_health_findings` are generated from them.
+//! The codes of the health report. Each code is declared once, with its severity, meaning and
+//! remedy. `docs/health.md` and the gauge `kuorum_health_findings` are generated from these
+//! declarations.
 
 mod table;
 
@@ -16,22 +17,23 @@ pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, 
 pub enum Severity {
     /// A problem that stops clients, or has lost or exposed records.
     Critical,
-    /// Any other problem.
+    /// A problem that is less severe than `Critical`.
     Warning,
-    /// A note that raises an alert, and leaves the cluster healthy.
+    /// A note that raises an alert, although the cluster still counts as healthy.
     Notice,
-    /// A note about a deliberate setting or a passing state.
+    /// A note about a deliberate setting or a temporary condition.
     Info,
 }
 
-/// Whose change cures a finding.
+/// Where the fault behind a finding lies, and so what must be changed: the cluster or a client
+/// application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Cluster,
     Application,
 }
 
-/// One row of the table.
+/// The definition of one health code.
 #[derive(Debug)]
 pub struct Definition {
     pub name: &'static str,
@@ -39,12 +41,14 @@ pub struct Definition {
     pub fault: Fault,
     pub meaning: &'static str,
     pub remedy: &'static str,
-    /// Markdown for the reference page.
+    /// A longer explanation of the code, in Markdown, for `docs/health.md`.
     pub details: &'static str,
-    /// The alert that watches the same condition through other metrics. The general alert for the
-    /// code is silent while that one is pending or firing.
+    /// The name of a dedicated alert that detects the same condition through other metrics. While
+    /// the dedicated alert is pending or firing, the general health alert stays silent for this
+    /// code.
     pub alert: Option<&'static str>,
-    /// The codes that this one is listed beneath, if they name the same nodes.
+    /// The possible causes of this code. A finding is reported as their consequence only if their
+    /// findings together cover every node that it names.
     pub causes: &'static [HealthCode],
 }
 
@@ -78,7 +82,7 @@ impl HealthCode {
         self.definition().name
     }
 
-    /// Returns `None` for a code of a later release.
+    /// Returns the health code with this name, or `None` if this release does not know the name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|code| code.name() == name)
     }

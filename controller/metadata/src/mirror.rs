@@ -19,7 +19,7 @@ pub use access::{AccessFact, AccessFacts};
 pub use patterns::Patterns;
 pub use rejoin::{CommonPrefix, MirrorRejoin, RejoinKind, RejoinStep};
 
-/// In a list of principals, this selects all that are reported.
+/// The keyword that, in a mirror's list of principals, selects every reported principal.
 pub const ALL_PRINCIPALS: &str = "all";
 
 /// The topic settings that follow the source. Those for replication, durability and tiering

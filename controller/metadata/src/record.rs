@@ -579,7 +579,8 @@ pub enum ConfigResource {
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
-    /// The values in force from the config files of all nodes. See `kuorum_rules::config_files`.
+    /// The setting values that are in effect from the config files of all nodes. See
+    /// `kuorum_rules::config_files`.
     ControllerFile,
     /// One group's override. Needs `kuorum.version` 1.
     Group(String),

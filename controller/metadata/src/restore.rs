@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 /// The quorum setting that names the restore point from which the whole cluster was restored.
 pub const RESTORED_POINT: &str = "restored.point";
 
-/// The quorum setting with the highest sequence number that a restore point may have. The setting
-/// is raised before each point is written, so a point with a higher number must come from metadata
-/// that this cluster has since lost.
+/// The key of the quorum setting that stores the highest sequence number a restore point may have.
+/// The value is raised before each restore point is written, so a point with a higher number must
+/// come from metadata that this cluster has since lost.
 pub const POINT_SEQUENCE: &str = "archive.point.sequence";
-/// The quorum setting that describes the last deletion without a complete restore point.
+/// The key of the quorum setting that records the last time topics were deleted without a complete
+/// restore point.
 pub const UNSAVED_DELETION: &str = "archive.unsaved.deletion";
 
 /// Topics that were deleted without a complete restore point.
@@ -41,8 +42,9 @@ pub struct TopicRestore {
     pub notes: Vec<String>,
     /// What could not be restored.
     pub missing: Vec<String>,
-    /// Whether the replicas download the records that the topic's settings keep locally, and the
-    /// inherited objects are copied. Needs `kuorum.version` 5.
+    /// Whether the restore is to be completed: replicas download the records that the topic's
+    /// settings keep on local disk, and objects in an earlier cluster's archive are copied into
+    /// this cluster's archive. Needs `kuorum.version` 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refills: bool,
 }

@@ -209,7 +209,9 @@ pub struct HeartbeatRequest {
     /// Older brokers omit this field, and older controllers ignore it.
     #[serde(default)]
     pub condition: condition::Condition,
-    /// Older brokers omit this field, and planned changes of leader do not wait for such brokers.
+    /// The broker's report on the partitions whose `acks=1` writes it delays for a planned change
+    /// of leader. Brokers of older releases omit this field, and planned changes do not wait for
+    /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<hold::HoldReport>,
 }
@@ -220,10 +222,12 @@ pub struct HeartbeatReply {
     pub caught_up: bool,
     /// Whether the controlled shutdown is complete, so the broker may stop.
     pub may_shut_down: bool,
-    /// Older controllers omit this field, and brokers then hold no writes.
+    /// Tells the broker which partitions' `acks=1` writes to delay for a planned change of leader.
+    /// Controllers of older releases omit this field, and brokers then delay no writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<hold::HoldRequest>,
-    /// Older controllers omit this field. A hung directory then always goes offline.
+    /// The controller's instructions about slow and hung disks. Controllers of older releases omit
+    /// this field, and the broker then always takes a hung log directory offline.
     #[serde(default)]
     pub disks: Option<condition::DiskOrders>,
 }
@@ -252,9 +256,9 @@ pub struct AlterPartition {
     /// it, or −1 if that is unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
-    /// The leader's high watermark, sent if its records reach no follower. The controller may then
-    /// replace the leader. Release 0.5.0 sends the field with every proposal. Older releases
-    /// neither send nor read it.
+    /// The leader's high watermark. The leader sends it only if no follower is receiving its
+    /// records, and the controller may then replace the leader. Release 0.5.0 sends the field with
+    /// every proposed ISR change. Earlier releases neither send nor read it.
     #[serde(default)]
     pub high_watermark: Option<Offset>,
 }

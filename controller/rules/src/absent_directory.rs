@@ -1,11 +1,12 @@
-//! A sole replica whose broker starts without its log directory, as when a volume is not mounted.
+//! Handles a partition whose only replica is on a broker that starts without the replica's log
+//! directory, as when a volume is not mounted.
 //!
 //! The replica leaves the ISR like any other replica that has lost its log. But the partition keeps
 //! the directory's id in the metadata, and so [awaits](PartitionImage::awaited_directory) the
 //! directory's return.
 //!
-//! Invariant: every election ends the wait. A directory that returns during the wait therefore has
-//! every record that was ever acknowledged.
+//! Invariant: every leader election ends the wait. A directory that returns during the wait
+//! therefore has every record that was ever acknowledged.
 
 use kuorum_metadata::image::{BrokerImage, PartitionImage};
 use kuorum_metadata::log_state::LogState;
@@ -38,7 +39,8 @@ pub(crate) fn returned(
     if !request.directories.contains(&directory) {
         return None;
     }
-    // A controller of an older release records the new directory during the wait.
+    // Check the broker's previous registration for the directory, because a controller of an older
+    // release may have recorded the broker's new directory while the partition was waiting.
     let was_absent = known.is_some_and(|known| !known.directories.contains(&directory));
     let change =
         |cause| PartitionChange::of(topic_id, index, partition.partition_epoch.next(), cause);

@@ -188,7 +188,8 @@ fn revoke_roles(
         let config = ElectionConfig::of(image, topic, partition);
         let mut elected = election::elect(&before, eligibility, config);
         if partition.leader != Some(id) {
-            // The restart of a follower must not cut short the hand-over of a draining leader.
+            // Another replica is the leader, and may be draining. This follower's restart must not
+            // move the leadership before the new leader has caught up.
             let (key, states) = ((topic.id, index), (&**partition, &before));
             let (min_isr, planned) = (config.min_isr, elected.clone());
             elected =

@@ -159,8 +159,8 @@ fn check_connection_limit(
     Ok(())
 }
 
-/// Refuses the settings that older releases do not know, until no rollback to those releases is
-/// possible.
+/// Refuses settings that older releases do not know, until `kuorum.version` is high enough to rule
+/// out a rollback to those releases.
 fn check_level(image: &MetadataImage, values: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let levels = [
         (group::ORDERING, INTEGRITY_LEVEL),

@@ -209,7 +209,8 @@ pub(super) fn awaited_leader(
     })
 }
 
-/// Whether `successor` can replace the partition's leader without waiting any longer.
+/// Whether `successor` can replace the partition's leader now, without waiting any longer for the
+/// leader to report that `successor` has caught up.
 pub(super) fn may_take_over(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -228,11 +229,12 @@ pub(super) fn may_take_over(
     })
 }
 
-/// Delays the change of leader in `elected` until its successor [may take over](may_take_over).
-/// `kept` is the `partition` with only the replicas among which the election was held.
+/// Delays the change of leader in `elected` until the new leader [may take over](may_take_over).
+/// `kept` is a copy of `partition` that has only the replicas that took part in the election.
 ///
-/// Meanwhile the leader stays, and the rest of the election takes effect. Returns `None` if the
-/// leader cannot stay, because it is not among the kept replicas.
+/// During the delay the current leader stays, while the election's other changes take effect.
+/// Returns `None` if the current leader cannot stay, because it is not among the replicas in
+/// `kept`.
 pub(super) fn await_successor(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -525,7 +527,8 @@ pub fn candidacy(
     }
 }
 
-/// Like [`candidacy`], for a replica whose log is known to be complete.
+/// Returns a replica's eligibility for leadership, like [`candidacy`], but assumes that the
+/// replica's log is complete.
 pub(super) fn rank(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -548,8 +551,8 @@ pub(super) fn rank(
         {
             Eligibility::Suspect
         }
-        // A broker that lags behind the metadata would learn late that it was elected. The current
-        // leader already knows that it leads, so it need not hand over.
+        // Avoid electing a broker that is slow to apply the metadata, because it would learn late
+        // that it leads. The current leader is exempt, because it already knows.
         None if partition.leader != Some(replica) && soft.impairments().lags_metadata(replica) => {
             Eligibility::Impaired
         }

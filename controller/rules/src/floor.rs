@@ -1,9 +1,9 @@
-//! The floor (lower limits) for topics: the fewest replicas, and the weakest `min.insync.replicas`
-//! and durability that a client may ask for.
+//! The `topic.floor.*` settings, which set the lowest replication factor, `min.insync.replicas` and
+//! durability that a client may request for a topic.
 //!
-//! Invariant: only the values that a request weakens are checked, so a topic that is below the
-//! floor can still be changed in other ways. Mirrors and restores copy existing topics, and are not
-//! checked.
+//! Invariant: only the values that a request lowers are checked, so a topic that is below these
+//! minimums can still be changed in other ways. Mirrors and restores copy existing topics, and are
+//! not checked.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ const REPLICAS: &str = "replication.factor";
 const MIN_ISR: &str = "min.insync.replicas";
 const SETTINGS: [&str; 2] = [MIN_ISR, "acks.durability"];
 
-/// Checks a topic that a client creates with these overrides.
+/// Checks the replication factor and setting overrides of a new topic against the `topic.floor.*`
+/// minimums.
 pub(super) fn check_new(
     image: &MetadataImage,
     topic: &str,
@@ -39,7 +40,8 @@ pub(super) fn check_new(
     unless_exempt(image, Some(topic), checked)
 }
 
-/// Checks a reassignment from `before` to `after` replicas.
+/// Checks a reassignment that changes the number of replicas from `before` to `after` against the
+/// `topic.floor.*` minimums.
 pub(super) fn check_replicas(
     image: &MetadataImage,
     topic: &str,
@@ -52,7 +54,8 @@ pub(super) fn check_replicas(
     unless_exempt(image, Some(topic), check_replica_count(image, after))
 }
 
-/// Checks changes to a topic's settings, or to the defaults that all topics inherit.
+/// Checks changes to a topic's settings, or to the defaults that all topics inherit, against the
+/// `topic.floor.*` minimums.
 pub(super) fn check_changes(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -91,11 +94,13 @@ pub(super) fn check_changes(
 fn check_replica_count(image: &MetadataImage, replicas: usize) -> Result<(), String> {
     let replicas = replicas.to_string();
     check(image, REPLICAS, &replicas)?;
-    // `min.insync.replicas` counts only up to the number of replicas.
+    // The effective `min.insync.replicas` is capped at the number of replicas, so that number must
+    // meet the minimum for `min.insync.replicas` too.
     check(image, MIN_ISR, &replicas).map_err(|why| format!("with {replicas} replica(s), {why}"))
 }
 
-/// Compares a value with the floor for the setting `name`, without regard to exempt topics.
+/// Checks `value` against the `topic.floor.*` minimum for the setting `name`. Exemptions of topics
+/// are not considered here.
 fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
     let key = format!("{PREFIX}{name}");
     match image.cluster_value(&key) {
@@ -106,9 +111,9 @@ fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
     }
 }
 
-/// Turns a failed check into a refusal, unless `topic` is exempt from the floor. `None` stands for
-/// the cluster's defaults. Any topic may inherit the defaults, so they are exempt only if every
-/// topic name is exempt.
+/// Turns a failed check into a refusal, unless `topic` is exempt from the `topic.floor.*` minimums.
+/// A `topic` of `None` stands for the cluster's defaults. Any topic may inherit the defaults, so
+/// they are exempt only if every topic name is exempt.
 fn unless_exempt(
     image: &MetadataImage,
     topic: Option<&str>,
@@ -130,7 +135,8 @@ fn unless_exempt(
     Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 
-/// Orders the values of one setting, whether they are numbers or durabilities.
+/// Maps a setting's value, which is a number or a durability level, to a rank that is higher for
+/// safer values.
 fn strength(value: &str) -> i64 {
     value
         .trim()

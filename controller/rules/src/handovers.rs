@@ -1,10 +1,10 @@
 //! Planned changes of leader: preferred elections, drains, shutdowns and reassignments. The
 //! controller asks the leader to hold (delay) `acks=1` writes, and changes the leader once the
-//! leader reports that the successor has caught up.
+//! leader reports that its successor has caught up.
 //!
-//! Invariant: every change that `election::await_successor` delays leads to a hold. The holds are
-//! therefore derived from the same rules, by running them as if no change had to wait for a
-//! leader's report.
+//! Invariant: whenever `election::await_successor` delays a change of leader, the leader is asked
+//! to hold writes. To guarantee this, the partitions to hold are found by running the same election
+//! rules as if no change had to wait.
 
 use std::collections::BTreeSet;
 
@@ -21,19 +21,19 @@ pub use super::holds::ELECTION_WAIT;
 use super::unverified::Key;
 use super::{Decision, Random, leaders, reassignment};
 
-/// The changes of leader that a command will make. The command is decided only after waiting for
-/// the successors to catch up.
+/// The changes of leader that a command will make. The controller executes the command only after
+/// waiting for the new leaders to catch up.
 #[derive(Debug)]
 #[must_use = "the leaders hold writes until `finish`"]
 pub struct PendingCommand {
-    /// Each partition with its leader and its successor.
+    /// Each affected partition, with its current leader and its new leader.
     changes: Vec<(Key, BrokerId, BrokerId)>,
     until: Monotonic,
 }
 
 impl PendingCommand {
-    /// Asks the leaders that `command` would replace to hold `acks=1` writes. Returns `None` if the
-    /// command replaces no leader. Otherwise the caller must decide the command once it [is
+    /// Asks the leaders that `command` would replace to delay `acks=1` writes. Returns `None` if
+    /// the command replaces no leader. Otherwise the caller must execute the command once it [is
     /// ready](Self::is_ready), or after [`ELECTION_WAIT`].
     pub fn begin(
         image: &MetadataImage,
@@ -61,7 +61,8 @@ impl PendingCommand {
         });
         let pending = Self {
             changes: changes.collect(),
-            // The holds must outlast the command's wait for successors, even on a busy controller.
+            // The leaders must keep delaying writes for longer than the command waits for the new
+            // leaders, even if the controller is busy.
             until: now.monotonic + 2 * ELECTION_WAIT,
         };
         for (key, leader, _) in &pending.changes {
@@ -70,7 +71,8 @@ impl PendingCommand {
         (!pending.changes.is_empty()).then_some(pending)
     }
 
-    /// Whether no change has to wait for its successor any more.
+    /// Whether all of the command's changes of leader can be made now, without waiting for a new
+    /// leader to catch up.
     pub fn is_ready(&self, image: &MetadataImage, soft: &Heartbeats) -> bool {
         self.changes.iter().all(|(key, leader, successor)| {
             image.partition(key.0, key.1).is_none_or(|partition| {
@@ -80,8 +82,8 @@ impl PendingCommand {
         })
     }
 
-    /// Ends the command's holds, except the holds that a drain or a reassignment still needs.
-    /// `image` must include the command's records.
+    /// Lets the leaders stop delaying `acks=1` writes for this command, except where a drain or a
+    /// reassignment still needs the delay. `image` must include the command's records.
     pub fn finish(self, image: &MetadataImage, soft: &mut Heartbeats) {
         for (key, leader, _) in self.changes {
             soft.holds.end_command(leader, key, self.until);
@@ -90,8 +92,9 @@ impl PendingCommand {
     }
 }
 
-/// Asks leaders to hold `acks=1` writes wherever a drain, a shutdown or a reassignment needs a
-/// hold. Call this whenever [`tick`](super::tick::tick) has nothing left to decide.
+/// Asks leaders to delay `acks=1` writes in every partition whose leadership a drain, a shutdown or
+/// a reassignment is waiting to move. Call this whenever [`tick`](super::tick::tick) has nothing
+/// left to decide.
 pub fn review_all(image: &MetadataImage, soft: &mut Heartbeats) {
     let brokers = image.brokers().map(|broker| broker.id);
     let active: BTreeSet<BrokerId> = brokers
@@ -104,7 +107,7 @@ pub fn review_all(image: &MetadataImage, soft: &mut Heartbeats) {
     }
 }
 
-/// Asks a partition's leader to hold `acks=1` writes, if a drain, a shutdown or a reassignment is
+/// Asks a partition's leader to delay `acks=1` writes, if a drain, a shutdown or a reassignment is
 /// waiting to replace that leader.
 pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let Some((topic, partition)) = find(image, key) else {
@@ -117,8 +120,8 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let is_available = |replica: &BrokerId| {
         election::replica_eligibility(image, partition, *replica, of_broker).is_electable()
     };
-    // A leader that is about to stop holds its writes even for a follower outside the ISR, which
-    // could never catch up otherwise.
+    // A leader that is shutting down delays `acks=1` writes even if the only available follower is
+    // outside the ISR, because that follower could not catch up otherwise.
     let is_required = match of_broker(leader) {
         Eligibility::Leaving => partition.replicas.iter().any(is_available),
         _ => without_waiting(soft, |soft| {
@@ -131,8 +134,9 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     }
 }
 
-/// Extends the `decision` about a heartbeat with the changes of leader whose successors the
-/// heartbeat reports as caught up, and with the holds that are still needed.
+/// Adds two things to the `decision` for a heartbeat: the changes of leader whose new leaders the
+/// heartbeat reports as caught up, and the partitions whose `acks=1` writes the broker must still
+/// delay.
 pub(super) fn advance(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -191,7 +195,8 @@ fn hand_over(
     records
 }
 
-/// Returns what a drain, a shutdown or a reassignment changes in a partition now.
+/// Returns the change, if any, that a drain, a shutdown or a reassignment would make to this
+/// partition now.
 fn next_change(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -249,8 +254,8 @@ fn return_leaders(
                 soft.holds.count_postponed_return();
             }
             Ok(_) => {}
-            // The preferred leader has fallen out of sync or is impaired, so holding writes is
-            // pointless.
+            // The preferred leader has fallen out of sync or is impaired, so postpone the election
+            // instead of delaying `acks=1` writes in vain.
             Err(_) => pending.postpone(now),
         }
         true

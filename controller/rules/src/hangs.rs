@@ -1,9 +1,8 @@
-//! Decides what follows from a hung disk, by comparing that disk with the disks of the other
-//! replicas.
+//! Decides what to do about a hung disk, by comparing it with the disks of the other replicas.
 //!
 //! Invariant: a replica on a hung disk loses its leadership or ISR membership only on evidence that
-//! another ISR member syncs in time. An idle disk is no such evidence, so brokers are asked to sync
-//! their idle disks while any disk is late.
+//! another ISR member's disk syncs in time. An idle disk provides no evidence, so while any disk is
+//! slow, brokers are asked to sync their idle disks.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use kuorum_protocol::{BrokerId, DirectoryId};
 
 type Statuses = BTreeMap<DirectoryId, SyncStatus>;
 
-/// How the brokers' disks respond, and the verdicts on the hung ones.
+/// The sync status of each broker's disks, and the controller's verdict on each hung disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hangs {
     statuses: BTreeMap<BrokerId, Statuses>,
@@ -21,8 +20,8 @@ pub(super) struct Hangs {
 }
 
 impl Hangs {
-    /// Handles a heartbeat of `sender`, and forgets the brokers whose reports no longer count.
-    /// Returns whether the result of [`Self::yields`] may have changed.
+    /// Records the disk `statuses` from a heartbeat of `sender`, and forgets the brokers for which
+    /// `is_current` is false. Returns whether the result of [`Self::yields`] may have changed.
     pub(super) fn heard(
         &mut self,
         image: &MetadataImage,
@@ -78,7 +77,8 @@ impl Hangs {
         is_shared.then_some(HangVerdict::Shared)
     }
 
-    /// Whether some partition would have too few ISR members that sync in time without `directory`.
+    /// Whether taking `directory` offline would leave some partition with too few ISR members whose
+    /// disks sync in time.
     fn is_needed(&self, image: &MetadataImage, broker: BrokerId, directory: DirectoryId) -> bool {
         image.partitions().any(|(topic, _, partition)| {
             partition.isr.contains(&broker)
@@ -111,7 +111,8 @@ impl Hangs {
         verdict == Some(&HangVerdict::Needed) && self.members_in_time(image, partition) > 0
     }
 
-    /// Returns the brokers that have a replica which may [yield](Self::yields).
+    /// Returns the brokers with a hung disk whose replicas may have to [give up their
+    /// leadership](Self::yields).
     pub(super) fn yielding(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let verdicts = self.verdicts.iter();
         verdicts.filter_map(|((broker, _), verdict)| {
@@ -125,7 +126,7 @@ impl Hangs {
         statuses.and_then(|statuses| statuses.get(&directory)) == Some(&SyncStatus::Hung)
     }
 
-    /// Whether `directory` is hung and is to stay online.
+    /// Whether `directory` is hung, but the controller has decided to keep it online.
     pub(super) fn is_endured(&self, broker: BrokerId, directory: DirectoryId) -> bool {
         let verdict = self.verdicts.get(&(broker, directory));
         verdict.is_some_and(|verdict| *verdict != HangVerdict::Dispensable)

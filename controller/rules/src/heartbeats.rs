@@ -43,7 +43,7 @@ pub struct Heartbeats {
     pub(super) impairments: Impairments,
     pub(super) restarted: Restarted,
     pub(super) holds: Holds,
-    /// See [`Self::set_checked`].
+    /// The replicas that were read in full and found undamaged. See [`Self::set_checked`].
     pub(super) checked: Option<BTreeSet<(TopicId, PartitionIndex, BrokerId)>>,
     /// The time of the most recent contact with any broker.
     latest: Monotonic,
@@ -237,10 +237,10 @@ impl Heartbeats {
         }
     }
 
-    /// Extends all sessions by `stall`, the time during which this controller could not receive
-    /// heartbeats. The stall's cause may have stopped the brokers too, so each broker also gets a
-    /// full session from now. A broker gets only one such session between two heartbeats, because
-    /// otherwise repeated stalls would keep a dead broker unfenced.
+    /// Extends every broker's session by `stall`, the time during which this controller could not
+    /// receive heartbeats. The stall's cause may have stopped the brokers too, so each broker also
+    /// gets a full session timeout, counted from now. A broker gets this extra timeout only once
+    /// between two heartbeats, because repeated stalls would otherwise keep a dead broker unfenced.
     #[cfg_attr(feature = "mutations", without(
         StallGrantsNoSession => after self.brokers.values_mut().for_each(|it| it.extra_session = None)
     ))]
@@ -361,7 +361,8 @@ impl Heartbeats {
         self.restarted.partitions(image).next().is_some()
     }
 
-    /// Returns the partitions whose leaders hold `acks=1` writes for a planned change.
+    /// Returns the state of the partitions whose leaders delay `acks=1` writes for a planned change
+    /// of leader.
     pub fn holds_mut(&mut self) -> &mut Holds {
         &mut self.holds
     }

@@ -1,11 +1,11 @@
-//! The active controller's view of the partitions whose leaders hold (delay) `acks=1` writes for a
-//! planned change of leader, and of the successors: the followers that those leaders have reported
-//! as caught up.
+//! The active controller's view of holds. In a hold, a partition's leader delays `acks=1` writes
+//! before a planned change of leader, and reports its successors: the followers that have caught
+//! up.
 //!
-//! Invariant: a successor counts only while its leader is certain to be holding writes. That
-//! requires three things: the leader's report answered what was then the latest request, that
-//! request is recent, and every heartbeat reply since has asked for the hold. Nothing here is
-//! persisted, so a newly active controller asks again.
+//! Invariant: a reported successor is valid only while the leader is certain to be delaying writes.
+//! That requires three things: the leader's report answered the controller's latest request at the
+//! time, that request is recent, and every later heartbeat reply has repeated the request. Nothing
+//! here is persisted, so a newly active controller asks the leaders again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,30 +19,32 @@ use super::unverified::Key;
 /// How long an election waits for the intended successor to catch up. After this time, a preferred
 /// election backs off, and any other change elects an equally suitable replica that has caught up.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(1);
-/// How long after a hold request the broker's report about that request stays valid. A broker that
-/// hears no more from the controller holds writes for at least five seconds, which leaves three
-/// seconds to commit the election.
+/// How long a broker's report of caught-up followers stays valid, counted from the controller's
+/// request to delay `acks=1` writes. A broker that hears no more from the controller delays the
+/// writes for at least five seconds, which leaves three seconds to commit the election.
 const REPORT_LIFETIME: Duration = Duration::from_secs(2);
 /// The bounds of the backoff between two attempts of an automatic preferred election. The backoff
 /// is needed because each attempt delays `acks=1` writes.
 const MIN_RETURN_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_RETURN_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The holds of all brokers. With the default value, no change of leader waits for a broker's
-/// report.
+/// Tracks, for all brokers, the partitions whose `acks=1` writes are held (delayed) for a planned
+/// change of leader. With `Holds::default()`, no change of leader waits for a broker's report.
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
     leaders: BTreeMap<BrokerId, Leader>,
     requests_sent: u64,
-    /// The brokers that have yet to learn of a new hold.
+    /// The brokers that have not yet been told to delay `acks=1` writes for some partition, and so
+    /// should send a heartbeat at once.
     to_prompt: BTreeSet<BrokerId>,
     postponed_returns: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Leader {
-    /// Whether planned changes wait for this broker's report. Brokers of older releases cannot hold
-    /// writes.
+    /// Whether planned changes of leader wait for this broker to report which followers have caught
+    /// up. It is false for brokers of older releases, which cannot delay writes, and for a broker
+    /// whose controlled shutdown is running out of time.
     is_awaited: bool,
     /// The partitions that a drain, a shutdown or a reassignment is about to take from this leader.
     required: BTreeSet<Key>,
@@ -50,9 +52,11 @@ struct Leader {
     /// the command stops waiting.
     commanded: BTreeMap<Key, Monotonic>,
     returns: BTreeMap<Key, Return>,
-    /// The latest hold request, and when it was sent.
+    /// The id of the latest request to this broker to delay `acks=1` writes, and when that request
+    /// was sent.
     request: Option<(HoldRequestId, Monotonic)>,
-    /// The partitions in the latest hold request, each with the start of its hold.
+    /// The partitions whose `acks=1` writes the broker is currently asked to delay, each with the
+    /// time at which it was first asked.
     held: BTreeMap<Key, Monotonic>,
     successors: BTreeMap<Key, Successors>,
     successors_expire: Monotonic,
@@ -64,7 +68,7 @@ struct Leader {
 pub(super) struct Return {
     pub leader_epoch: LeaderEpoch,
     pub preferred: BrokerId,
-    /// From this time on, the leader is asked to hold `acks=1` writes.
+    /// The time from which the current leader is asked to delay `acks=1` writes for this election.
     pub due: Monotonic,
     backoff: Duration,
 }
@@ -77,8 +81,9 @@ impl Return {
 }
 
 impl Holds {
-    /// Returns the state of a newly active controller. Planned changes wait for the report of every
-    /// unfenced broker, until a heartbeat shows that the broker cannot hold writes.
+    /// Returns the state of a newly active controller. Planned changes of leader wait for every
+    /// unfenced broker to report its caught-up followers, until a heartbeat shows that the broker
+    /// cannot delay writes.
     pub(super) fn after_activation(image: &MetadataImage) -> Self {
         let awaited = Leader {
             is_awaited: true,
@@ -93,7 +98,8 @@ impl Holds {
         }
     }
 
-    /// Records the report in a heartbeat from a broker's current incarnation.
+    /// Records the `report` of caught-up followers from a heartbeat. The heartbeat must come from
+    /// the broker's currently registered process.
     pub(super) fn heard(&mut self, broker: BrokerId, report: Option<&HoldReport>, now: Monotonic) {
         let leader = self.leaders.entry(broker).or_default();
         leader.is_awaited = report.is_some_and(|report| !report.is_out_of_time);
@@ -115,8 +121,8 @@ impl Holds {
         self.expire(now);
     }
 
-    /// Forgets the successors whose leaders may have stopped holding writes. Call this before any
-    /// decision.
+    /// Forgets the followers that were reported as caught up by leaders that may since have stopped
+    /// delaying `acks=1` writes. Call this before any decision.
     pub fn expire(&mut self, now: Monotonic) {
         for leader in self.leaders.values_mut() {
             if now >= leader.successors_expire {
@@ -125,7 +131,8 @@ impl Holds {
         }
     }
 
-    /// Returns the id and the partitions of the hold request in the reply to a broker's heartbeat.
+    /// Prepares the `HoldRequest` for the reply to a broker's heartbeat. Returns the request's id,
+    /// and the partitions whose `acks=1` writes the broker must delay.
     pub(super) fn next_request(
         &mut self,
         broker: BrokerId,
@@ -155,7 +162,8 @@ impl Holds {
         (id, partitions)
     }
 
-    /// Whether a planned change must wait for this broker's report.
+    /// Whether a planned change of leader must wait for `broker` to report which followers have
+    /// caught up.
     pub(super) fn awaits(&self, broker: BrokerId) -> bool {
         (self.leaders.get(&broker)).is_some_and(|leader| leader.is_awaited)
     }
@@ -165,8 +173,8 @@ impl Holds {
         self.leaders.get(&broker)?.successors.get(&key)
     }
 
-    /// Whether `broker` had held a partition's writes for [`ELECTION_WAIT`] at its latest
-    /// heartbeat.
+    /// Whether, at its latest heartbeat, `broker` had been delaying the partition's `acks=1` writes
+    /// for at least [`ELECTION_WAIT`].
     pub(super) fn is_overdue(&self, broker: BrokerId, key: Key) -> bool {
         self.leaders.get(&broker).is_some_and(|leader| {
             let since = leader.held.get(&key);
@@ -174,9 +182,9 @@ impl Holds {
         })
     }
 
-    /// Returns the state of `broker`, which is about to be asked to hold the writes of partition
-    /// `key`. Unless the broker already holds them, it is also prompted to send a heartbeat at
-    /// once.
+    /// Returns the state of `broker`, which is about to be asked to delay the `acks=1` writes of
+    /// partition `key`. Unless the broker already delays them, an immediate heartbeat is requested
+    /// from it.
     fn asking(&mut self, broker: BrokerId, key: Key) -> &mut Leader {
         let leader = self.leaders.entry(broker).or_default();
         if !leader.held.contains_key(&key) {
@@ -185,7 +193,8 @@ impl Holds {
         leader
     }
 
-    /// Asks `broker` to hold a partition's writes until [`Self::take_required`] is called.
+    /// Asks `broker` to delay a partition's `acks=1` writes until [`Self::take_required`] is
+    /// called.
     pub(super) fn require(&mut self, broker: BrokerId, key: Key) {
         self.asking(broker, key).required.insert(key);
     }
@@ -194,7 +203,8 @@ impl Holds {
         std::mem::take(&mut self.leaders.entry(broker).or_default().required)
     }
 
-    /// Asks `broker` to hold a partition's writes for a command, at most `until` the given time.
+    /// Asks `broker` to delay a partition's `acks=1` writes while a command waits to change the
+    /// leader, but no later than `until`.
     pub(super) fn begin_command(&mut self, broker: BrokerId, key: Key, until: Monotonic) {
         self.asking(broker, key).commanded.insert(key, until);
     }
@@ -250,8 +260,8 @@ impl Holds {
         std::mem::take(&mut self.postponed_returns)
     }
 
-    /// Returns the brokers that should send a heartbeat at once, because the reply will ask them
-    /// for a new hold.
+    /// Returns the brokers that should send a heartbeat at once, because the reply will ask them to
+    /// start delaying `acks=1` writes for some partition.
     pub fn take_prompts(&mut self) -> BTreeSet<BrokerId> {
         std::mem::take(&mut self.to_prompt)
     }

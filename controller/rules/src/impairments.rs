@@ -27,7 +27,8 @@ const SLOW_SYNC_ALONE_MS: u64 = 1_000;
 /// How long the report of a fenced broker counts. It may say why the broker asked to be fenced.
 const FENCED_REPORT_AGE: Duration = Duration::from_secs(2);
 
-/// A broker lags the metadata if a committed change has been waiting this long to be applied.
+/// A broker counts as slow to apply the metadata if it has not applied a committed change after
+/// this long.
 const METADATA_LAG: Duration = Duration::from_secs(5);
 
 /// Why a replica should not lead.
@@ -187,8 +188,9 @@ impl Impairments {
             || others.peek().is_some() && others.all(|id| down.contains(&(*id, replica)))
     }
 
-    /// Whether `follower` may get none of a partition's records although `leader` is healthy: the
-    /// link between them is busy with other partitions, or the follower's own disk is hung.
+    /// Whether there is a reason, other than a faulty `leader`, why `follower` may receive none of
+    /// the partition's records: the link between them is busy with other partitions, or the
+    /// follower's own disk is hung.
     pub(super) fn explains_stall(
         &self,
         partition: &PartitionImage,

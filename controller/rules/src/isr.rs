@@ -56,8 +56,9 @@ pub fn alter_partition(
                 let partition = after.partition(proposal.topic_id, proposal.partition);
                 match partition.and_then(|partition| partition.leader) {
                     Some(leader) if leader == request.broker_id => ErrorCode::None,
-                    // The leader was replaced, or its change completed a reassignment that moved
-                    // leadership away from it.
+                    // The leader that sent the request has been replaced, either because its
+                    // records reached no follower, or because its ISR change completed a
+                    // reassignment that moved the leadership.
                     _ => ErrorCode::NewLeaderElected,
                 }
             }
@@ -115,10 +116,11 @@ fn decide(
     Ok(Some(change))
 }
 
-/// Returns an election to hold instead of accepting a valid `proposal`, if the proposal would leave
-/// a stalled leader alone in the ISR and below `min.insync.replicas` while a follower could lead.
-/// Unless a follower's condition explains the stall, the fault is more likely the leader's, as on a
-/// link that drops only large packets.
+/// Returns a leader election to apply instead of a valid ISR `proposal`. This happens if the
+/// proposal would leave a stalled leader (one whose records reach no follower) alone in the ISR and
+/// below `min.insync.replicas`, while a follower could lead. Unless a follower's own condition
+/// explains the stall, the leader is more likely at fault, for example because its link drops only
+/// large packets.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
 fn hand_over(
     image: &MetadataImage,

@@ -89,8 +89,8 @@ fn preferred(
     Ok(change)
 }
 
-/// Returns the change that elects the preferred leader, whether or not that replica may take over
-/// yet.
+/// Returns the change that elects the preferred leader, without checking whether that replica has
+/// caught up with the current leader's `acks=1` writes.
 pub(super) fn preferred_change(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -106,7 +106,8 @@ pub(super) fn preferred_change(
         ));
     }
     let eligibility = election::candidacies(image, soft, (topic.id, index), partition);
-    // An operator may elect a leader that has stalled, to find out whether its fault is gone.
+    // Ignore whether the replica was once replaced as leader because its records reached no
+    // follower. An operator may elect it again, to find out whether the fault is gone.
     let is_sound = |replica| {
         let of_broker = |id| soft.eligibility(image, id);
         election::rank(
@@ -179,8 +180,8 @@ fn unclean(
 
 /// Moves leadership back to the preferred leader, where that broker can be elected, in at most
 /// `limit` partitions. Returns the metadata records for this, and the number of partitions whose
-/// leader changes. If the current leader must first hold its `acks=1` writes, the change is made
-/// later, on one of that leader's heartbeats.
+/// leader changes. If the current leader must first delay `acks=1` writes so that the preferred
+/// leader can catch up, the change is made later, on one of the current leader's heartbeats.
 pub fn rebalance(image: &MetadataImage, soft: &mut Heartbeats, limit: usize) -> Decision<usize> {
     rebalance_to(image, soft, |_| true, limit)
 }

@@ -1,10 +1,10 @@
-//! Decides from the brokers' reports which links between them are down, and which broker is at
-//! fault.
+//! Decides from the brokers' reports which network links between them are down, and which broker is
+//! at fault.
 //!
-//! Invariant: a link counts as down only if its target was running at the time when it did not
-//! answer. A dead or paused broker is left to its session timeout. Links that fail or recover at
-//! about the same time count as doing so together, because otherwise the order of the heartbeats
-//! would decide who is at fault.
+//! Invariant: a link counts as down only if the target broker was running when it failed to answer.
+//! A dead or paused broker is left to its session timeout. Links that fail or recover at about the
+//! same time are treated as changing simultaneously, because otherwise the order of the heartbeats
+//! would decide which broker is blamed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

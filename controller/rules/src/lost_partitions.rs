@@ -1,7 +1,7 @@
-//! Brings partitions back from a restore point after all their replicas have lost their logs.
+//! Restores partitions from a restore point after all their replicas have lost their logs.
 //!
-//! Invariant: only an operator starts such a restore, and the restore changes no partition of which
-//! a replica may still have records.
+//! Invariant: only an operator starts this restore, and a partition is never changed if one of its
+//! replicas may still have records.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,17 @@ use super::{Decision, absent_directory};
 use crate::election::manual_unclean_candidate;
 use crate::restore::{ArchivedTopic, SourcePoint};
 
-/// What [`restore`] does.
+/// The plan of a [`restore`] of lost partitions: what is restored, and the warnings for the
+/// operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each topic's origin, and its lost partitions.
+    /// For each affected topic, the details of its restore and the indexes of its lost partitions.
     pub topics: Vec<(TopicRestore, BTreeSet<PartitionIndex>)>,
     pub warnings: Vec<String>,
 }
 
-/// Whether a restore point may bring a partition back.
+/// Whether all of the partition's replicas have lost their logs, and the partition can be restored
+/// from a restore point.
 pub fn is_restorable(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -77,7 +79,8 @@ pub fn restore(
                      so that all partitions come from one point"
                 ));
             } else if !is_restorable(image, topic, partition) {
-                // Skip the partition. The health report suggests an unclean election for it.
+                // The partition cannot be restored from the archive, so skip it. The health report
+                // suggests an unclean election for it.
             } else if topic.name == TRANSACTION_STATE {
                 records.extend(election(image, topic.id, index, partition));
             } else if let Some(saved) = saved.and_then(|saved| saved.partitions.get(index as usize))

@@ -141,8 +141,8 @@ fn check_sound_copy(
 }
 
 /// Whether the reassignment would keep only damaged replicas, and drop a running replica that may
-/// have the records they lack. A replica that is down may be dropped, because otherwise losing its
-/// broker would block the repair.
+/// have the records they lack. Dropping a replica that is down is allowed, because the loss of its
+/// broker would otherwise block the repair.
 fn drops_repair_source(
     image: &MetadataImage,
     soft: &Heartbeats,

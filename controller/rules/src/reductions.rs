@@ -1,9 +1,9 @@
 //! Delays a reassignment that leaves only one replica, until that replica's broker has read the
 //! whole log to check it for damage.
 //!
-//! Undetected damage could not be repaired once the other replicas are gone. No check is needed for
-//! a replica that the reassignment adds, because it was checked while it was copied, or if two
-//! replicas remain, because they can repair each other.
+//! Undetected damage could not be repaired once the other replicas are gone. A replica that the
+//! reassignment adds needs no check, because its records were checked while they were copied. Nor
+//! is a check needed if two replicas remain, because they can repair each other.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(crate) fn awaits_check(
     both.is_some_and(|(checked, last)| !checked.contains(&(topic_id, index, last)))
 }
 
-/// Whether a repair could copy from this replica.
+/// Whether a damaged replica of the partition could be repaired by copying records from `replica`.
 pub(crate) fn is_source(
     image: &MetadataImage,
     soft: &Heartbeats,

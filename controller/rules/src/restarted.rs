@@ -65,7 +65,8 @@ impl<'a> Candidates<'a> {
             .filter(is_ready)
             .filter_map(report)
             .collect();
-        // If several logs are equal, the first is elected, so put the most suitable replicas first.
+        // Sort the most suitable replicas first, because the first replica is elected if several
+        // have equal logs.
         reports.sort_by_key(|(id, _)| {
             let of_broker = |id| soft.eligibility(image, id);
             election::rank(image, soft, key, partition, *id, of_broker)

@@ -66,7 +66,8 @@ pub struct RestoreTopic {
     pub name: String,
     /// See [`TopicRestore::name_reused`].
     pub name_reused: bool,
-    /// Whether the older records stay only in the archive.
+    /// Whether the restore is a rehearsal, in which replicas do not download the older records from
+    /// the archive.
     pub is_rehearsal: bool,
 }
 
@@ -308,8 +309,9 @@ pub fn begin_refills(image: &MetadataImage) -> Vec<MetadataRecord> {
     idle.map(begin).collect()
 }
 
-/// Names the brokers whose disks are too small for their restored `replicas`, each given with its
-/// size. `free` has the available bytes of each disk.
+/// Returns a warning for each broker that has too little disk space for its restored replicas.
+/// `replicas` has the broker and size of each replica, and `free` has the broker and available
+/// bytes of each disk.
 pub fn space_warnings(
     replicas: impl IntoIterator<Item = (BrokerId, u64)>,
     free: impl IntoIterator<Item = (BrokerId, u64)>,
@@ -335,8 +337,8 @@ fn sum_by_broker(sizes: impl IntoIterator<Item = (BrokerId, u64)>) -> BTreeMap<B
     sums
 }
 
-/// Returns the size of a restored partition's chunks, unless tiering leaves the chunks in the
-/// archive.
+/// Returns how many bytes a replica of a restored partition must download from the archive. The
+/// result is 0 if tiered storage leaves the records in the archive.
 pub fn refill_bytes(image: &MetadataImage, topic: &TopicImage, index: PartitionIndex) -> u64 {
     let log = image.remote_log(topic.id, index);
     let log = log.filter(|_| !image.topic_archive(&topic.name).tiering);

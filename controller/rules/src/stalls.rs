@@ -1,8 +1,9 @@
-//! Remembers the leaders that were replaced because their records reached no running follower.
+//! Remembers stalls: cases in which a leader was replaced because its records reached no running
+//! follower.
 //!
-//! Invariant: a partition is handed over again only after its high watermark has advanced, so a
-//! fault that affects every leader shrinks the ISR instead of moving the leadership forever.
-//! Nothing here is persisted.
+//! Invariant: a partition's leader is replaced for this reason again only after the high watermark
+//! has advanced. A fault that affects every leader therefore shrinks the ISR, instead of moving the
+//! leadership forever. Nothing here is persisted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +13,9 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Offset};
 
 use super::unverified::Key;
 
-/// How long a stall is remembered. The only way to learn whether the fault is gone is to let the
-/// broker lead again. That attempt can stop writes for `replica.lag.time.max.ms`, so it is made
-/// rarely.
+/// How long the controller remembers that a leader was replaced because its records reached no
+/// follower. The only way to learn whether the fault is gone is to let the broker lead again. That
+/// attempt can stop writes for `replica.lag.time.max.ms`, so it is made rarely.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -26,7 +27,8 @@ struct Stall {
     at: Monotonic,
 }
 
-/// The latest stall of each partition.
+/// For each partition, the latest case in which its leader was replaced because its records reached
+/// no follower.
 #[derive(Clone, Debug, Default)]
 pub struct Stalls {
     latest: BTreeMap<Key, Stall>,
@@ -34,8 +36,9 @@ pub struct Stalls {
 }
 
 impl Stalls {
-    /// Records a stall and returns `true`, unless nothing has been committed since the partition's
-    /// previous stall.
+    /// Records that `leader` is being replaced because its records reach no follower, and returns
+    /// `true`. If nothing has been committed since the partition's previous stall, returns `false`
+    /// instead.
     pub(super) fn try_record(
         &mut self,
         key: Key,
@@ -64,7 +67,8 @@ impl Stalls {
         }
     }
 
-    /// Whether the broker's current process has handed this partition over, and not led it since.
+    /// Whether the broker's current process lost this partition's leadership because its records
+    /// reached no follower, and has not led the partition since.
     pub(super) fn has_stalled(&self, image: &MetadataImage, key: Key, broker: BrokerId) -> bool {
         self.latest.get(&key).is_some_and(|stall| {
             let is_same_process =
@@ -75,7 +79,8 @@ impl Stalls {
         })
     }
 
-    /// Counts the partitions that each broker has handed over, and not led since.
+    /// Counts, for each broker, the partitions whose leadership it lost because its records reached
+    /// no follower, and that it has not led since.
     pub fn by_broker(&self, image: &MetadataImage) -> BTreeMap<BrokerId, usize> {
         let mut counts = BTreeMap::new();
         for (key, stall) in &self.latest {

@@ -45,7 +45,8 @@ pub fn create(
     create_checked(image, request, random, |_, _| Ok(()))
 }
 
-/// Like [`create`], for a client's request, to which the cluster's floor applies.
+/// Like [`create`], but also enforces the `topic.floor.*` minimums, which apply to clients'
+/// requests.
 pub fn create_above_floor(
     image: &MetadataImage,
     request: &CreateTopics,

@@ -97,8 +97,9 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .json()
         .await
         .unwrap();
-    // A standby's own answer would report a problem with the quorum, so this answer is the active
-    // controller's. The brokers are not inspected because they have no `http.listener`.
+    // This answer must come from the active controller, because a standby's own answer would report
+    // a problem with the quorum. The brokers have no `http.listener`, so the controller cannot
+    // fetch their health reports.
     assert!(
         health
             .reasons
@@ -493,8 +494,8 @@ async fn an_unanswered_produce_is_sent_once_and_has_an_unknown_outcome() {
     let mut received = 0;
     let hang_up = async {
         while let Ok((mut socket, _)) = leader.accept().await {
-            // The first request names its recipient. Answer like an older release, which cannot
-            // check the recipient.
+            // The first request on the connection names the broker that it is meant for. Answer
+            // like a broker of an older release, which cannot check that name.
             let mut first = vec![0; socket.read_u32().await.unwrap() as usize];
             socket.read_exact(&mut first).await.unwrap();
             let correlation_id = i32::from_be_bytes(first[4..8].try_into().unwrap());

@@ -28,7 +28,8 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// Refuses the group `gone` always, and `moved` for two of every three requests.
+    /// Returns the error, if any, for a request. Requests for the group `gone` always fail, and two
+    /// of every three requests for the group `moved` fail.
     fn refusal(&self, request: &Value) -> Option<RpcError> {
         let code = match request["group"].as_str()? {
             "gone" => ErrorCode::NotCoordinator,

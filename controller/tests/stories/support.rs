@@ -36,8 +36,8 @@ pub struct Cluster {
     ports: Ports,
 }
 
-/// Sockets that are bound but do not listen. A controller can listen on their ports, and no other
-/// test is given one of those ports while that controller is stopped.
+/// Reserves ports with sockets that are bound but do not listen. A controller can still listen on a
+/// reserved port, but no other test is given the port while that controller is stopped.
 #[derive(Default)]
 struct Ports(Vec<TcpSocket>);
 

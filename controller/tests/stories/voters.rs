@@ -83,8 +83,9 @@ async fn one_grows_to_five_and_a_voter_that_slept_follows_a_leader_it_never_knew
     cluster.create_topic("later", 1, 1).await;
     cluster.start_one(3).await;
     caught_up(&cluster).await;
-    // The status comes from openraft's metrics, which may be published after the image, but always
-    // before openraft takes the next entry. So commit one more entry before reading the status.
+    // The quorum status comes from openraft's metrics. Those may be published later than the
+    // metadata image, but always before openraft handles the next entry. So commit one more entry
+    // before reading the status.
     cluster.create_topic("latest", 1, 1).await;
     caught_up(&cluster).await;
     let woken = cluster.running[&3].quorum();

@@ -171,8 +171,8 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    // Read the image last, so that the image is current if the metadata log's replay finishes
-    // between these two reads.
+    // Read the metadata image after the remote credentials. If the replay of the metadata log
+    // finishes between the two reads, the image is then up to date.
     let remote = remote_users::current(admin);
     let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {
@@ -221,7 +221,8 @@ pub(crate) fn reject(admin: &Admin, error: &LoginError, knew_users: bool) -> Res
     let detail = error.client_message();
     let problem = match error {
         LoginError::Overloaded => ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, detail),
-        // Without the cluster's SCRAM users, a rejection does not mean that the password is wrong.
+        // This controller did not know the cluster's SCRAM users yet, so the rejected password may
+        // have been correct.
         LoginError::Rejected(_) if !knew_users => {
             let detail =
                 "cannot verify the credentials: this controller has no current metadata yet";

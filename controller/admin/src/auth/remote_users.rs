@@ -1,9 +1,10 @@
 //! SCRAM credentials for a controller whose metadata is missing or old, because it has lost its
-//! disk or has just restarted. Such a controller reads the credentials from a member of the quorum,
+//! disk or has just restarted. The controller fetches the credentials from a member of the quorum,
 //! so that it can authenticate the requests that it forwards.
 //!
-//! Invariant: passwords stay on the controller that received them. The credentials are served only
-//! on the quorum listener, whose metadata feed already carries the same credentials.
+//! Invariant: a password never leaves the controller that received it. Stored credentials are
+//! served only on the quorum listener, which already sends them to other nodes as part of the
+//! metadata log.
 
 use std::sync::Arc;
 use std::time::Duration;

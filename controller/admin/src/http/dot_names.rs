@@ -7,7 +7,8 @@
 use axum::extract::Request;
 use axum::http::Uri;
 
-/// Replaces the escaped names in the request's path. This middleware must run before routing.
+/// Replaces the path segments `=.` and `=..` with the names `.` and `..`. This middleware must run
+/// before routing.
 pub(crate) async fn unescape(mut request: Request) -> Request {
     if let Some(uri) = unescaped(request.uri()) {
         *request.uri_mut() = uri;

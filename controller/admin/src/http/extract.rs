@@ -76,8 +76,8 @@ pub(crate) async fn read_bytes(mut request: Request) -> Result<Bytes, ApiError> 
     })
 }
 
-/// Returns a body without its byte order mark. Everything that parses a body starts here, so that
-/// the audit log and the checks see the same fields as the handler.
+/// Returns a request body as text, without its byte order mark. All code that parses a body calls
+/// this function, so that the audit log and the request checks see the same fields as the handler.
 pub(crate) fn body_text(body: &[u8]) -> Result<&str, ApiError> {
     text::read(body).map_err(|error| {
         let detail = format!("the body cannot be read: {error}");

@@ -34,8 +34,8 @@ pub(crate) async fn reject(
     Ok(next.run(Request::from_parts(head, body.into())).await)
 }
 
-/// Whether the body asks for a dry run. A body that is not valid JSON counts if it mentions the
-/// option, because shells often remove the quotes.
+/// Whether the request body asks for a dry run. For a body that is not valid JSON, mentioning the
+/// dry-run option is enough, because shells often strip the JSON's quotes.
 fn asks_for_dry_run(body: &str) -> bool {
     match serde_json::from_str::<Value>(body) {
         Ok(fields) => !matches!(fields["dry_run"], Value::Null | Value::Bool(false)),
@@ -49,8 +49,8 @@ fn ignored(request: &Request) -> Option<ApiError> {
         request.uri().path(),
         request.uri().query().unwrap_or_default(),
     );
-    // A topic deletion has no body, so its one option is a query parameter. The deletion's handler
-    // checks the parameters.
+    // A request to delete a topic has no body, so its only option, `require_point`, is a query
+    // parameter. The handler validates that request's parameters itself.
     let is_topic_deletion = *request.method() == Method::DELETE
         && query.starts_with("require_point=")
         && (path.rsplit_once('/')).is_some_and(|(parent, _)| parent.ends_with("/topics"));

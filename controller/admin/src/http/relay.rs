@@ -127,8 +127,8 @@ pub(crate) async fn to_active(
 struct Hop {
     id: ControllerId,
     address: String,
-    /// Whether this is the active controller. Otherwise it is some member of the quorum, which may
-    /// forward the request again.
+    /// Whether the target is the active controller. If not, the target is another member of the
+    /// quorum, which may forward the request again.
     is_active: bool,
 }
 

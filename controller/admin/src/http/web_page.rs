@@ -29,8 +29,8 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 /// A file's name, media type and content.
 pub type PageFile = (&'static str, &'static str, &'static [u8]);
 
-/// The files of the web page. They are passed in, so that editing a file does not recompile this
-/// crate.
+/// The files of the web page. The caller supplies them, so that editing one of the files does not
+/// recompile this crate.
 #[derive(Debug)]
 pub struct WebPage {
     files: &'static [PageFile],

@@ -52,7 +52,8 @@ pub(crate) async fn get(
     })
 }
 
-/// Lists the restore points, oldest first. Inherited ones come before this cluster's own.
+/// Lists the restore points, oldest first. Points inherited from the cluster that this cluster was
+/// restored from come before this cluster's own points.
 #[utoipa::path(get, operation_id = "listRestorePoints", tag = "archive",
     path = "/api/v1/archive/points", params(PageQuery),
     responses((status = 200, body = Page<RestorePoint>), (status = 409)))]
@@ -64,7 +65,8 @@ pub(crate) async fn list_points(
     let points = listed(&admin, &store).await?.into_iter();
     let key = |point: &PointRef| match store.owns(&point.key) {
         true => format!("{:020}{}", point.id.sequence(), point.id),
-        // List inherited points first: a space sorts before every digit.
+        // The leading space sorts before every digit, so the restore points inherited from an
+        // earlier cluster are listed first.
         false => format!(" {}", point.id),
     };
     let found = page(&query, "restore points", points, key)?;
@@ -128,9 +130,9 @@ pub(crate) async fn verification(
     admin.archive.verification().map(Json).ok_or_else(no_job)
 }
 
-/// Finishes restores: replicas download their older records, and inherited objects are copied into
-/// this cluster's own archive, if the cluster has an archive. The returned job tracks the copying
-/// of those objects.
+/// Finishes restores: replicas download their older records from the archive. If this cluster has
+/// its own archive, the objects that it still reads from an earlier cluster's archive are copied
+/// there. The returned job tracks that copying.
 #[utoipa::path(post, operation_id = "copyInherited", tag = "archive",
     path = "/api/v1/archive/copy", responses((status = 200, body = ArchiveJob), (status = 409)))]
 pub(crate) async fn copy(

@@ -45,10 +45,10 @@ struct Destination {
     leader: BrokerId,
 }
 
-/// Writes one record with `acks=all`. With `source`, which needs READ on its topic, the new record
-/// copies the source record's key, value and headers. By default the copy goes to the partition
-/// that the source record came from, which a dead letter's headers name. After a 504 the record may
-/// have been written.
+/// Writes one record with `acks=all`. If the request has a `source`, the new record copies that
+/// record's key, value and headers, which needs READ on the source topic. By default the copy goes
+/// to the source record's original partition; for a dead letter, its headers name that partition.
+/// After a 504 the record may have been written.
 #[utoipa::path(post, operation_id = "produceRecord", tag = "records", path = "/api/v1/topics/{topic}/records",
     params(("topic" = String, Path)), request_body = ProduceRecord, responses((status = 200, body = RecordProduced)))]
 pub(crate) async fn produce(
@@ -70,7 +70,7 @@ pub(crate) async fn produce(
     let mut origin = None;
     let original = match &body.source {
         Some(source) => {
-            // Only the bytes are needed, so no schema is fetched.
+            // Ask for hex, so that no schema is fetched: only the record's raw bytes are needed.
             let formats = RecordFormats {
                 key_format: Some(DataFormat::Hex),
                 value_format: Some(DataFormat::Hex),

@@ -41,7 +41,7 @@ pub(crate) async fn begin(
     }))
 }
 
-/// Brings back the partitions whose replicas have all lost their logs, as of a restore point.
+/// Restores, from a restore point, the partitions whose replicas have all lost their logs.
 #[utoipa::path(post, operation_id = "restoreLostPartitions", tag = "recovery", path = "/api/v1/archive/restore-lost",
     request_body = LostPartitionsRequest, responses((status = 200, body = LostPartitionsPlan), (status = 409)))]
 pub(crate) async fn lost(
@@ -124,7 +124,8 @@ async fn progress(
             continue;
         };
         let wanted = image.min_insync_replicas(&topic.name);
-        // Partitions that were added after the point are not part of the restore.
+        // Partitions that were added to the topic after the restore point was taken are not part of
+        // the restore.
         let count = match restore.ranges.len() {
             0 => topic.partitions.len(),
             restored => restored,

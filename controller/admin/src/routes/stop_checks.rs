@@ -179,8 +179,9 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
     obstacles
 }
 
-/// A broker whose listener works may be the only broker that clients can still log in to. A restart
-/// may break its listener, as restarts broke the other brokers' listeners.
+/// Returns an obstacle to stopping broker `id` if its listener works while other brokers refuse
+/// logins. It may be the only broker that clients can still log in to, and a restart may break its
+/// listener too.
 fn login_obstacle(id: BrokerId, all: &[(BrokerId, ListenerReport)]) -> Option<HealthReason> {
     let refuses = |listener| locks_clients_out(listener, all);
     let working = all.iter().filter(|(broker, listener)| {

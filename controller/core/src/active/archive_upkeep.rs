@@ -25,7 +25,8 @@ impl Active {
         decided.await.map(drop)
     }
 
-    /// See [`archive::reserve_point`].
+    /// Records in the metadata that a restore point with this `sequence` number may exist. See
+    /// [`archive::reserve_point`].
     pub(crate) async fn reserve_point(&self, sequence: u64) -> Result<(), RpcError> {
         let decided = self.decide(|image, _, _, _| {
             Ok(Decision {

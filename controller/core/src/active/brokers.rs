@@ -65,8 +65,9 @@ impl Active {
             .await?;
         let mut reply = decided.response;
         if let Some(hold) = &mut reply.hold {
-            // Use the real metadata offset. While the heartbeat was decided, the offsets of pending
-            // log entries were only predicted, and those entries are all applied by now.
+            // Replace the predicted metadata offset with the real one. When the heartbeat was
+            // handled, the offsets of pending log entries could only be predicted; by now those
+            // entries are all applied.
             hold.metadata_offset = self.inner.quorum.image().offset();
         }
         Ok(reply)

@@ -228,9 +228,9 @@ impl Active {
         reply.await.unwrap_or_else(|| Err(self.not_controller()))
     }
 
-    /// Refuses a deletion whose final restore point has failed, and records the refusal. A broker
-    /// retries its request in less time than a point takes to fail, and no such retry may delete
-    /// the topics afterwards.
+    /// Refuses to delete topics because their final restore point has failed, and records the
+    /// refusal. A broker retries the request before the restore point has failed, and those retries
+    /// must not delete the topics afterwards.
     async fn refuse_deletion(
         &self,
         request: &DeleteTopics,

@@ -1,5 +1,6 @@
-//! Makes a command that replaces leaders wait until the successors have caught up, and tells
-//! brokers when to hold (delay) `acks=1` writes. The rules are in [`kuorum_rules::handovers`].
+//! Delays a command that replaces partition leaders until the new leaders have caught up, and tells
+//! the current leaders when to hold (delay) `acks=1` writes. The rules are in
+//! [`kuorum_rules::handovers`].
 
 use kuorum_metadata::command::Command;
 use kuorum_protocol::BrokerId;
@@ -10,8 +11,8 @@ use super::Active;
 use super::state::ActiveState;
 
 impl Active {
-    /// Asks the leaders that `command` would replace to hold `acks=1` writes, and waits until their
-    /// successors have caught up or [`ELECTION_WAIT`] has passed.
+    /// Asks the leaders that `command` would replace to delay `acks=1` writes, and waits until the
+    /// new leaders have caught up or [`ELECTION_WAIT`] has passed.
     pub(super) async fn await_successors(&self, command: &Command) -> Option<PendingCommand> {
         let mut reports = self.inner.successors_reported.subscribe();
         let mut pending = None;
@@ -40,12 +41,14 @@ impl Active {
         self.inner.prompts.subscribe()
     }
 
-    /// After a decision, prompts the brokers that have a new hold for a heartbeat, and logs the
-    /// automatic preferred elections that were postponed.
+    /// Requests an immediate heartbeat from each broker that must start delaying `acks=1` writes,
+    /// so that the reply can tell it to. Also logs how many automatic preferred elections were
+    /// postponed. Called after each decision.
     pub(super) fn announce_holds(&self, state: &mut ActiveState) {
         let holds = state.heartbeats.holds_mut();
         for broker in holds.take_prompts() {
-            // Without a session stream, the broker learns of the hold at its next heartbeat.
+            // Sending fails if no broker has a session stream open. The broker is then told to
+            // delay writes at its next regular heartbeat.
             let _ = self.inner.prompts.send(broker);
         }
         if let partitions @ 1.. = holds.take_postponed_returns() {

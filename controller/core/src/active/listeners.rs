@@ -5,11 +5,11 @@ use kuorum_protocol::{BrokerEpoch, BrokerId};
 
 use super::Active;
 
-/// A listener at whose advertised address connections fail.
+/// A broker's listener whose advertised address the controller cannot connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreachableListener {
     pub broker: BrokerId,
-    /// The registration that advertised the address.
+    /// The epoch of the broker registration that advertised the address.
     pub epoch: BrokerEpoch,
     pub name: String,
     pub address: String,

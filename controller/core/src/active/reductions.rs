@@ -16,7 +16,8 @@ impl Active {
             wanted = to_check(&state.projected, &state.heartbeats);
             state.heartbeats.set_checked(checked & &wanted);
             if !checked.is_disjoint(&wanted) {
-                // The next tick must look at the partitions again, to complete these reassignments.
+                // Make the next tick examine the partitions again, so that it completes the
+                // reassignments that were waiting for these checks.
                 state.settled = None;
             }
         });

@@ -28,7 +28,8 @@ impl Active {
         Ok(decided.await?.response)
     }
 
-    /// See [`lost_partitions::restore`].
+    /// Restores the partitions whose replicas have all lost their logs. See
+    /// [`lost_partitions::restore`].
     ///
     /// # Errors
     /// NOT_CONTROLLER.
@@ -45,7 +46,8 @@ impl Active {
         Ok(decided.await?.response)
     }
 
-    /// See [`restore::begin_refills`].
+    /// Makes the replicas of restored topics download their older records from the archive. See
+    /// [`restore::begin_refills`].
     ///
     /// # Errors
     /// NOT_CONTROLLER.

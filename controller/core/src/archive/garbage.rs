@@ -93,8 +93,9 @@ impl Archive {
         };
         let result: Result<u64, Problem> = steps.await;
         problems.extend(result.clone().err());
-        // A lost manifest ends the pass early. `moved_from` can still be cleared, because the
-        // recorded damage makes the passes repeat until the damage is gone.
+        // `moved_from` stays set until a pass has looked for every object at the archive's new
+        // location. Clear it also if a lost manifest ended this pass early: the loss is recorded as
+        // damage, and passes repeat until the damage is gone.
         if result.is_ok() || problems.iter().any(|problem| problem.object.is_some()) {
             self.status.lock().moved_from = None;
         }
@@ -136,8 +137,8 @@ async fn mark(
     for point in &points {
         unreferenced.remove(&hash(&point.key));
     }
-    // The restore points that were copied from a source cluster are older than this cluster's first
-    // point, so they are kept only as long as that first point.
+    // Restore points that were copied from an earlier cluster are older than this cluster's first
+    // restore point, so they are kept only until that first point is deleted.
     let has_first = points.first().is_none_or(|point| point.id.sequence() == 1);
     let mut foreign = dependants(store, prefix, image).await?;
     for source in inherited::copied(image, prefix)
@@ -184,15 +185,16 @@ async fn mark(
     Ok(before.unwrap_or_default().after_pass(unreferenced, is_due))
 }
 
-/// Returns the newest point of each cluster at this URL that was restored from this one, and has
-/// not yet copied the objects that it inherited.
+/// Finds the other clusters at this archive URL that were restored from this cluster and still read
+/// its objects, and returns the newest restore point of each.
 async fn dependants(
     store: &Store,
     prefix: &str,
     image: &MetadataImage,
 ) -> Result<Vec<PointRef>, ArchiveError> {
     let mut found = Vec::new();
-    // Keys that are restricted to the own prefix may not list the others.
+    // The store's credentials may be restricted to this cluster's prefix, so a permanent failure to
+    // list the other prefixes is ignored.
     for other in unless_lasting(store.prefixes().await)?.unwrap_or_default() {
         if other == prefix || image.archive_location(&other).is_some() {
             continue;

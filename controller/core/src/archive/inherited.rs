@@ -67,8 +67,8 @@ impl Archive {
         let own_points = thinning::retained(&store.points(prefix).await?, &image);
         let needed = references::all(store, Some(&image), own_points, &is_inherited);
         copy_objects(store, prefix, needed, &|copied| count(job, copied)).await?;
-        // Copy the source clusters' restore points too. They will also be read from the new URL, so
-        // they would vanish if they were not copied.
+        // Copy the earlier clusters' restore points too. After the copy, those points are looked up
+        // at the new URL, so they would otherwise vanish.
         let (already, mut points) = (copied(&image, prefix), Vec::new());
         for source in sources
             .keys()
@@ -97,7 +97,8 @@ impl Archive {
             }
             let recorded = self.active.locate_archives(&sources).await;
             recorded.map_err(|it| ProblemKind::Unavailable.with(it))?;
-            // If this fails, the next regular point records where the copies are.
+            // Take a restore point that refers to the copied objects. If that fails, the next
+            // scheduled restore point will refer to them.
             drop(self.create_point().await);
         }
         Ok(())
@@ -117,7 +118,8 @@ fn count(job: &Job, copied: Result<u64, ArchiveError>) -> Result<(), ArchiveErro
     Ok(())
 }
 
-/// Copies the inherited objects among `needed`, and passes each outcome to `count`.
+/// Copies those `needed` objects that were inherited from an earlier cluster into this cluster's
+/// archive, and passes the result of each copy to `count`.
 async fn copy_objects(
     store: &Store,
     prefix: &str,

@@ -82,7 +82,8 @@ impl Job {
         view.bytes += bytes;
     }
 
-    /// Like [`Self::add`], for an object that was read and checked.
+    /// Counts an object like [`Self::add`], and remembers that the object was read and found
+    /// intact.
     pub(super) fn add_intact(&self, key: &str, bytes: u64) {
         self.add(bytes);
         self.0.lock().intact.insert(hash(key));

@@ -1,6 +1,8 @@
-//! What the next active controller must know, kept in one small object in the store.
+//! The archive's notes: the state that the next active controller needs, kept in one small object
+//! in the store.
 //!
-//! Invariant: a controller has read it before it writes it, or reports a healthy archive.
+//! Invariant: a controller reads the notes before it overwrites them, and before it reports the
+//! archive as healthy.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +22,8 @@ pub(super) struct Notes {
     pub(super) damage: BTreeMap<String, String>,
     #[serde(default)]
     verified: Option<(String, ArchiveVerified)>,
-    /// The location at which the objects were last checked. In a copy of the archive, this field
-    /// still names the original's location.
+    /// The archive location at which the objects were last checked. If the archive was copied
+    /// elsewhere, this field still names the original location.
     #[serde(default)]
     location: Option<String>,
 }
@@ -37,7 +39,8 @@ impl Archive {
         Ok(notes.unwrap_or_default())
     }
 
-    /// Adds the earlier controllers' notes to the status.
+    /// Loads the state that earlier active controllers saved in the object store into the archive's
+    /// status.
     pub(super) async fn load_notes(&self, image: &MetadataImage) -> Result<(), Problem> {
         let notes = self.read_notes().await?;
         let former_url = image.archive_url().filter(|url| Some(*url) != self.url());
@@ -70,7 +73,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns the settings that say where this cluster's objects and the inherited ones are.
+    /// Returns the settings that locate this cluster's archive, and the archive of the cluster that
+    /// it was restored from.
     fn location(&self) -> String {
         let own = &self.config.archive;
         let stores = [own].into_iter().chain(own.source.as_deref());

@@ -83,10 +83,10 @@ impl Points {
         self.0.send_modify(|state| state.distrusts_tails = true);
     }
 
-    /// Waits until `count` points were written since this controller became active.
+    /// Waits until `count` restore points have been written since this controller became active.
     pub(super) async fn wait_for_count(&self, count: u64) {
         let mut states = self.0.subscribe();
-        // The sender is `self`, so the channel stays open.
+        // Waiting cannot fail, because `self` owns the channel's sender.
         drop(states.wait_for(|state| state.status.taken >= count).await);
     }
 

@@ -80,11 +80,12 @@ impl Roots {
     }
 }
 
-/// Yields, once each, the objects that `image` or one of `points` needs. Yields an error for a
-/// point or manifest that cannot be read, because the objects that it refers to are then unknown.
-/// The stream continues after such an error.
+/// Yields each archive object that `image` or one of the restore `points` needs, once. For a
+/// restore point or manifest that cannot be read, yields an error and continues; the objects that
+/// it refers to are then unknown.
 ///
-/// A tail whose key passes `wants_ranges` is yielded once for each needed range.
+/// A tail is the object with a broker's newest records for a restore point. If `wants_ranges`
+/// accepts a tail's key, the tail is yielded once for each needed byte range.
 pub(super) fn all<'a>(
     store: &'a Store,
     image: Option<&MetadataImage>,
@@ -136,7 +137,7 @@ pub(super) fn all<'a>(
             roots = Roots::default();
             match store.point(&point).await {
                 Ok(point) => roots = Roots::of_point(point),
-                // Thinning has deleted the restore point since it was listed.
+                // The restore point was deleted as surplus (see `thinning`) after it was listed.
                 Err(error) if error.kind == ErrorKind::Missing => {}
                 Err(error) => yield Err(error),
             }
@@ -144,8 +145,8 @@ pub(super) fn all<'a>(
     })
 }
 
-/// Like [`all`], for other clusters' points. Objects that cannot be read are skipped, because this
-/// cluster is not responsible for repairing those points.
+/// Yields the objects that other clusters' restore points need, like [`all`]. Objects that cannot
+/// be read are skipped, because this cluster is not responsible for repairing those points.
 pub(super) fn foreign<'a>(
     store: &'a Store,
     points: Vec<PointRef>,
@@ -155,7 +156,7 @@ pub(super) fn foreign<'a>(
     Box::pin(references.filter_map(|found| ready(unless_lasting(found).transpose())))
 }
 
-/// Turns every failure that a retry would not cure into `None`.
+/// Turns a permanent error into `Ok(None)`. An error that a retry might fix is returned unchanged.
 pub(super) fn unless_lasting<T>(
     result: Result<T, ArchiveError>,
 ) -> Result<Option<T>, ArchiveError> {

@@ -1,7 +1,9 @@
-//! Recognizes a store that lacks what this cluster has archived, such as an incomplete copy.
+//! Detects an object store that lacks what this cluster has archived, such as an incomplete copy of
+//! the archive.
 //!
-//! Invariant: a new URL is accepted only once the store there has every manifest and chunk that the
-//! metadata refers to. Nothing is uploaded until then, so the former URL can still be set again.
+//! Invariant: a new `archive.url` is accepted only once its store has every manifest and chunk that
+//! the metadata refers to. Nothing is uploaded until then, so the operator can still go back to the
+//! former URL.
 
 use std::collections::HashMap;
 
@@ -14,10 +16,11 @@ use super::Archive;
 use super::references::{self, Reference, hash};
 use super::status::{Problem, ProblemKind, object_name};
 
-/// How many manifests are looked up to recognize a store.
+/// How many manifests are read to confirm that an object store contains this cluster's archive.
 const SAMPLED_MANIFESTS: usize = 16;
 
-/// What one check leaves for the next.
+/// The state that is kept between checks of whether the object store has all of this cluster's
+/// archived objects.
 #[derive(Default)]
 pub(super) struct ReplacementCheck {
     /// The chunk that was last found missing, and the offset of the metadata that needed it.
@@ -64,8 +67,8 @@ impl ReplacementCheck {
         let listed = store.list(&archive.prefix());
         let listed = listed.map_ok(|object| (hash(&object.key), object.size));
         let sizes: HashMap<_, _> = listed.try_collect().await?;
-        // Objects that were lost before the move cannot have been copied, so they do not count as
-        // missing.
+        // Objects that were lost before the archive moved to this URL cannot have been copied, so
+        // they do not count as missing.
         let lost = archive.read_notes().await?.damage;
         let own = format!(
             "{}/{}/",
@@ -84,7 +87,8 @@ impl ReplacementCheck {
                 Ok(_) => continue,
                 Err(error) => (error, None),
             };
-            // Inherited objects are in other stores.
+            // Count only this cluster's own objects as missing. Objects inherited from an earlier
+            // cluster are in other stores.
             if error.location.starts_with(&own) && !lost.contains_key(object_name(&error.location))
             {
                 self.missing = chunk.map(|chunk| (chunk, image.offset()));
@@ -95,8 +99,9 @@ impl ReplacementCheck {
     }
 }
 
-/// Looks up the newest manifests. A new URL must have them all. At the recorded URL one is enough,
-/// so that a single lost object does not stop every upload.
+/// Reads the newest `SAMPLED_MANIFESTS` manifests. If the archive `has_moved` to a new URL, all of
+/// them must exist. Otherwise one is enough, so that a single lost object does not stop every
+/// upload.
 async fn sample_manifests(
     store: &Store,
     image: &MetadataImage,

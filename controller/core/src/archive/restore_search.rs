@@ -128,8 +128,8 @@ impl Archive {
         own.into_iter().chain(inherited).collect()
     }
 
-    /// Returns the inherited restore points, and then this cluster's own points. Each list is
-    /// ordered oldest first.
+    /// Returns the restore points inherited from earlier clusters, followed by this cluster's own
+    /// points. Each group is ordered oldest first.
     pub async fn all_points(&self, store: &Store) -> Result<Vec<PointRef>, ArchiveError> {
         let mut points = Vec::new();
         for prefix in self.prefixes(store).iter().rev() {

@@ -156,7 +156,8 @@ impl Archive {
         Ok((source, plan))
     }
 
-    /// See [`restore::space_warnings`].
+    /// Returns a warning for each broker that lacks the disk space for its restored `replicas`. See
+    /// [`restore::space_warnings`].
     pub fn space_warnings(&self, replicas: Vec<(BrokerId, u64)>) -> Vec<String> {
         let impairments = self.active.impairments();
         let disks = impairments.disks().filter(|(_, disk)| disk.total_bytes > 0);
@@ -176,8 +177,9 @@ impl Archive {
         if !(request.allow_missing || request.dry_run) {
             check_complete(&topic)?;
         }
-        // Do not look for gaps if the request names a point of an earlier cluster. That cluster's
-        // points end when the cluster ends, even for topics that nobody has deleted.
+        // Do not look for records written after the chosen restore point if the request names a
+        // point of an earlier cluster. That cluster's restore points end when the cluster ended,
+        // even for topics that nobody deleted.
         let is_named_source = request.point.is_some() && !store.owns(&chosen.point.key);
         if existing != Some(chosen.topic_id) && !is_named_source {
             // The point may be that of an abandoned deletion, after which the writes went on.

@@ -29,7 +29,7 @@ pub(super) async fn run(archive: &Archive) {
                     size.objects += 1;
                 }
                 Ok(None) => break true,
-                // Ignore the error here, because the store check reports a failing store.
+                // Ignore the error here, because the periodic check of the object store reports it.
                 Err(_) => break false,
             }
         };

@@ -13,15 +13,16 @@ use super::Archive;
 use super::inherited::copied;
 use super::status::{Problem, ProblemKind, Task};
 
-/// How often the sources are checked.
+/// How often the controller checks that the archives inherited from earlier clusters can be read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// A failed copy is repeated rarely, because each attempt copies the tails and points again.
+/// How long to wait before retrying a failed copy of an earlier cluster's archive. The wait is
+/// long, because each attempt copies the restore points and their newest records again.
 const COPY_BACKOFF: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Archive {
-    /// Returns the archives that this cluster has inherited.
+    /// Returns the archives of the earlier clusters that this cluster was restored from.
     pub fn sources(&self, image: &MetadataImage) -> Vec<ArchiveSource> {
         let sources = image.archive_sources();
         if sources.is_empty() {
@@ -29,7 +30,8 @@ impl Archive {
         }
         let (store, copied) = (self.store(), copied(image, &self.prefix()));
         let unneeded = self.status.lock().unneeded_sources.clone();
-        // A cluster without `archive.url` needs its sources only until the replicas are refilled.
+        // A cluster without `archive.url` needs the earlier clusters' archives only until its
+        // replicas have downloaded all restored records.
         let is_local = self.url().is_none()
             && image.pending_restores().next().is_none()
             && !(image.remote_logs()).any(|(_, _, log)| log.has_remote_records());
@@ -46,8 +48,9 @@ impl Archive {
         sources.into_iter().map(source).collect()
     }
 
-    /// Copies the inherited objects after a restore that is not a rehearsal, and reports sources
-    /// that cannot be read. Runs until the future is dropped.
+    /// After a restore that is not a rehearsal, copies the earlier clusters' objects into this
+    /// cluster's archive. Also reports earlier clusters' archives that cannot be read. Runs until
+    /// the future is dropped.
     pub(super) async fn watch_sources(&self) {
         let mut check_at = self.clock.now().monotonic;
         let (mut problems, mut seen_point) = (Vec::new(), None);
@@ -93,7 +96,8 @@ impl Archive {
         }
     }
 
-    /// Reads one manifest of each source.
+    /// Reads one manifest from each earlier cluster's archive, to check that the archive is
+    /// readable.
     async fn probe_sources(
         &self,
         image: &MetadataImage,
@@ -116,8 +120,9 @@ impl Archive {
         problems
     }
 
-    /// A restore finds the copied objects through the newest restore point, so a source archive is
-    /// still needed until that point records the copies.
+    /// Finds the earlier clusters' archives that are no longer needed. A restore finds copied
+    /// objects through the newest restore point, so an archive is needed until that point refers to
+    /// the copies.
     async fn find_unneeded_sources(&self) -> Result<(), ArchiveError> {
         let (store, prefix) = (self.store(), self.prefix());
         if let Some(newest) = store.points(&prefix).await?.pop() {

@@ -17,12 +17,12 @@ pub struct Status {
     pub is_ready: bool,
     /// The prefixes of other clusters at the same URL.
     pub other_clusters: Vec<String>,
-    /// The inherited prefixes that the newest restore point records as copied.
+    /// The prefixes of the earlier clusters' archives that are no longer needed, because the newest
+    /// restore point refers to copies of their objects.
     pub unneeded_sources: BTreeSet<String>,
-    /// The last measurement of this cluster's objects.
+    /// The last measured size of this cluster's objects in the archive.
     pub size: Option<ArchiveSize>,
-    /// The last verification of a whole point, and the URL at which the verification read the
-    /// objects.
+    /// The last verification of a whole restore point, and the archive URL that it read from.
     pub(super) verified: Option<(String, ArchiveVerified)>,
     /// How long active controllers have waited since garbage collection's last counted pass.
     pub(super) since_collection_ms: u64,

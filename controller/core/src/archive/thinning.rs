@@ -1,10 +1,10 @@
-//! Deletes surplus restore points. Of the points older than an hour, one per hour is kept, and of
-//! the points older than a week, one per day. Points that are older than `archive.retention.ms` are
-//! left to garbage collection, which waits a day.
+//! Deletes surplus restore points. Of the points older than an hour, one per hour is kept; of the
+//! points older than a week, one per day. Points older than `archive.retention.ms` are left to
+//! garbage collection, which waits a day before it deletes them.
 //!
-//! Invariant: the newest point stays, and no other point is deleted unless the newest point can be
-//! read. Points age only as newer points are written, so neither an outage nor a clock that jumps
-//! expires them.
+//! Invariant: the newest point is never deleted, and no other point is deleted unless the newest
+//! can be read. A point's age grows only when newer points are written, so neither an outage nor a
+//! clock jump makes points expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,7 +85,8 @@ fn ages(points: &[PointRef], interval: Duration) -> Vec<Duration> {
     ages
 }
 
-/// Returns the indexes of the points whose hour or day has an earlier point.
+/// Returns the indexes of the surplus restore points: scheduled points older than an hour that were
+/// taken in the same hour as the previous point, or on the same day once they are a week old.
 fn surplus(points: &[PointRef], interval: Duration) -> Vec<usize> {
     let ages = ages(points, interval);
     let is_surplus = |index: &usize| {
@@ -97,7 +98,8 @@ fn surplus(points: &[PointRef], interval: Duration) -> Vec<usize> {
     (1..points.len()).filter(is_surplus).collect()
 }
 
-/// Returns the points that are within `archive.retention.ms`, or being restored.
+/// Returns the restore points that are no older than `archive.retention.ms`, or that a restore is
+/// using.
 pub(super) fn retained(points: &[PointRef], image: &MetadataImage) -> Vec<PointRef> {
     let (ages, retention) = (
         ages(points, image.archive_interval()),
@@ -131,9 +133,9 @@ mod tests {
 
     const DAY: i64 = 24 * 60;
 
-    /// Writes a point at each of these minutes, thins the points after each write, and returns the
-    /// minutes of the points that remain. The point of minute 90 counts as requested by an
-    /// operator.
+    /// Simulates writing a restore point at each of `minutes` and deleting the surplus points after
+    /// each write. Returns the minutes of the points that remain. The point at minute 90 is marked
+    /// as requested by an operator.
     fn kept(minutes: impl Iterator<Item = i64>) -> Vec<i64> {
         let mut points = Vec::new();
         for (sequence, minute) in (1..).zip(minutes) {

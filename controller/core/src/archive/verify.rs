@@ -10,7 +10,8 @@ use super::Archive;
 use super::job::Job;
 use super::status::{Problem, ProblemKind, Task};
 
-/// For how long after a verification the chunks that it read count as intact.
+/// How long after a verification of a restore point the chunks that it read are trusted to be
+/// intact, without being read again.
 const TRUST_PERIOD: Duration = Duration::from_secs(3600);
 
 impl Archive {
@@ -22,8 +23,8 @@ impl Archive {
             let store = archive.store().uncached().with_retries();
             let result = verify(&store, &point, only.as_deref(), &job).await;
             let is_complete = result.map_err(|error| job.fail(error)).is_ok();
-            // The health report covers only this cluster's own restore points, not inherited
-            // points.
+            // Record the result only for this cluster's own restore points. The health report does
+            // not cover points inherited from an earlier cluster.
             if store.owns(&point.key) {
                 if only.is_none() {
                     archive.record_verified(&point, &job);
@@ -39,8 +40,9 @@ impl Archive {
         self.jobs.lock().verification.as_ref().map(Job::view)
     }
 
-    /// Returns the last verification of a whole point. A verification at another URL does not
-    /// count, because it says nothing about the objects at the current URL.
+    /// Returns the last verification of a whole restore point, but only if it was made at the
+    /// archive's current URL. A verification at another URL says nothing about the objects at this
+    /// one.
     pub fn last_verified(&self) -> Option<ArchiveVerified> {
         let (url, verified) = self.status.lock().verified.clone()?;
         (self.url() == Some(url.as_str())).then_some(verified)
@@ -55,8 +57,8 @@ impl Archive {
         self.status.lock().verified = self.url().map(|url| (url.to_owned(), verified));
     }
 
-    /// Reads the objects of a topic that no recent verification has read, and returns the problems
-    /// found.
+    /// Verifies topic `id` in the restore point `listed`, and returns the problems found. Objects
+    /// that a recent verification found intact are not read again.
     pub(super) async fn verify_topic(
         &self,
         listed: &PointRef,
@@ -86,7 +88,8 @@ impl Archive {
             self.status.lock().report(Task::Verification, gaps);
         }
         if is_complete || !self.status().damage.is_empty() {
-            // If this fails, garbage collection's next round saves them.
+            // If saving fails, the next round of garbage collection saves the verification's
+            // results.
             drop(self.save_notes().await);
         }
         self.reupload(&damage).await;

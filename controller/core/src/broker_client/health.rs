@@ -23,9 +23,11 @@ use serde::de::DeserializeOwned;
 
 use super::{BrokerClient, QueryResult, TIMEOUT};
 
-/// Longer than the time that a broker gives the slow parts of its report.
+/// The timeout for a broker's health report. It is longer than the time for which the broker itself
+/// waits for the slow parts of the report.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Each list in a report is bounded, but together they can exceed an ordinary response.
+/// The size limit for a broker's health report. Each list in the report is bounded, but together
+/// the lists can exceed the limit for an ordinary response.
 const MAX_REPORT_BYTES: usize = 32 * 1024 * 1024;
 
 pub type BrokerReport = BrokerHealth<GroupPartition>;
@@ -38,7 +40,8 @@ pub struct HealthReports {
 }
 
 impl HealthReports {
-    /// Returns the entries of one list from all reports.
+    /// Iterates over the entries that `list` selects from each broker's report, each with the id of
+    /// its broker.
     pub fn each<'a, T: 'a>(
         &'a self,
         list: impl Fn(&'a BrokerReport) -> &'a [T] + 'a,
@@ -73,7 +76,8 @@ impl BrokerClient {
         reports
     }
 
-    /// Assembles the report of an older broker from one request for each part.
+    /// Assembles the health report of a broker whose release lacks `PATH_HEALTH`, by requesting
+    /// each part separately.
     async fn health_by_parts(&self, image: &MetadataImage, broker: &BrokerImage) -> BrokerReport {
         let stuck = ListQuery {
             limit: Some(MAX_PAGE_SIZE),

@@ -6,7 +6,8 @@ use kuorum_metadata::BrokerImage;
 use kuorum_metadata::rpc::HEADER_TO;
 use kuorum_transport::http::client::{Client, RequestBuilder};
 
-/// An HTTP client that takes brokers instead of addresses.
+/// An HTTP client whose methods take a broker instead of an address, so that each request can name
+/// its intended recipient.
 #[derive(Clone, Debug)]
 pub(super) struct BrokerHttp(Client);
 

@@ -32,7 +32,8 @@ impl BrokerClient {
     }
 }
 
-/// Keeps the reports that come from each partition's leader, in the leader epoch that `image` has.
+/// Keeps only the mirror reports that come from a partition's current leader and leader epoch,
+/// according to `image`.
 pub fn current_mirror_reports(
     image: &MetadataImage,
     reports: impl IntoIterator<Item = (BrokerId, MirrorReport)>,

@@ -1,4 +1,5 @@
-//! Asks brokers about their scrub, and has them verify replicas.
+//! Asks brokers for the state of their scrub (the background check of their files for damage), and
+//! asks them to verify replicas.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use kuorum_metadata::rpc::scrub::{
 
 use super::{BrokerClient, QueryResult};
 
-/// The broker stops reading after two seconds, but may first wait for other verifications.
+/// The timeout for a request to verify a replica. The broker stops reading after two seconds, but
+/// may first have to wait for other verifications.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl BrokerClient {
@@ -19,7 +21,7 @@ impl BrokerClient {
         self.fetch_json(self.client.get(broker, PATH_SCRUB)).await
     }
 
-    /// Has a broker check the next part of a replica.
+    /// Asks a broker to check the next part of a replica's log for damage.
     pub async fn verify(
         &self,
         broker: &BrokerImage,

@@ -1,4 +1,5 @@
-//! Reads a source's ACLs and quotas, and commits what `kuorum_rules::mirrors` decides about them.
+//! Reads the ACLs and quotas of a mirror's source cluster, and commits the changes that
+//! `kuorum_rules::mirrors` derives from them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Sends and answers the requests between controllers that bypass openraft: renewals of the leader's
-//! `lease`, comparisons of their disks, and checks of the `links`.
+//! Sends and answers the requests between controllers that bypass openraft. These requests renew
+//! the leader's lease (see `lease`), compare the speed of the controllers' disks, and check the
+//! network links (see `links`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -21,8 +22,8 @@ use super::{Quorum, advice_for_slow_writes, controller_name};
 /// How often the voters' names are looked up, so that an election finds their addresses known.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long the result of a slow disk probe is reused. Probes are kept rare, because each probe
-/// delays the member's writes.
+/// How long a controller keeps reporting its disk as slow after a slow test sync, without testing
+/// again. Test syncs are kept rare, because each one delays the controller's writes.
 const SLOW_DISK_MEMORY: Duration = Duration::from_secs(10);
 
 impl Quorum {
@@ -34,14 +35,15 @@ impl Quorum {
         tokio::join!(renewals, self.compare_disks());
     }
 
-    /// Returns for how long this leader has neither had an acknowledgement from the quorum nor
-    /// finished a write to its own disk.
+    /// Returns the time since this leader last made progress: either an acknowledgement from the
+    /// quorum, or a finished write to its own disk.
     fn stalled_for(&self, now: Monotonic) -> Option<Duration> {
         let acked = (*self.inner.quorum_acked.lock())?;
         Some(now.since(acked.max(self.inner.log.write_times().ended)))
     }
 
-    /// A leader whose disk hangs must lose its lease, unless the other voters' disks are slow too.
+    /// Whether this leader may renew its lease. A leader whose disk hangs must lose the lease,
+    /// unless the other voters' disks are slow too.
     fn may_renew(&self, now: Monotonic) -> bool {
         let limit = self.inner.config.request_timeout();
         self.stalled_for(now)
@@ -53,8 +55,9 @@ impl Quorum {
         now < *self.inner.others_slow_until.lock()
     }
 
-    /// Asks the other voters about their disks while this leader is stalled. The answers arrive
-    /// before the lease would be given up. Runs until dropped.
+    /// While this leader's writes are stalled, asks the other voters whether their disks are slow
+    /// too. It asks early enough for the answers to arrive before the leader would give up its
+    /// lease. Runs until the future is dropped.
     async fn compare_disks(&self) {
         let limit = self.inner.config.request_timeout();
         loop {
@@ -85,8 +88,8 @@ impl Quorum {
         }
     }
 
-    /// Handles a stalled leader's question whether this member's disk is too slow for an election.
-    /// A vote needs two syncs, which must finish within one request timeout.
+    /// Answers a stalled leader that asks whether this controller's disk is too slow for an
+    /// election. A vote needs two syncs, which must finish within one request timeout.
     pub async fn on_disk_check(&self) -> bool {
         let inner = &self.inner;
         if inner.clock.now().monotonic < *inner.disk_slow_until.lock() {

@@ -1,10 +1,11 @@
 //! Keeps a restarted controller from joining a quorum whose log has diverged from its own.
 //!
-//! Raft takes equal log ids as proof of equal entries. If a majority is restored from older
-//! snapshots, that majority reuses log ids that a newer snapshot has for different entries. So a
-//! member compares logs with a peer before it first follows or votes for that peer.
+//! Raft assumes that entries with equal log ids are equal. That fails if a majority of the
+//! controllers is restored from older disk snapshots: they reuse log ids that a controller with
+//! newer data has for other entries. So a controller compares its log with a peer's before it first
+//! follows or votes for that peer.
 //!
-//! Invariant: a member stops only on proof that no single history explains both logs.
+//! Invariant: a controller stops only on proof that the two logs have diverged.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use super::Quorum;
 use super::network::PATH_HISTORY;
 use super::types::{ControllerId, Entry, LogId, Voter};
 
-/// How many entries one request compares.
+/// How many log entries are compared with a peer's log in one request.
 const WINDOW: u64 = 32;
 
 /// A part of a member's log, and what that member knows to be committed.
@@ -27,8 +28,8 @@ pub struct History {
     entries: Vec<(LogId, Option<Timestamp>)>,
     last: Option<LogId>,
     applied: Option<LogId>,
-    /// Whether `applied` was committed by the leader that wrote it. Every later leader then has
-    /// that entry.
+    /// Whether the entry `applied` was committed in the same term in which it was written. If so,
+    /// every later leader has that entry.
     is_applied_final: bool,
     /// Whether the member is in contact with a majority, or with its leader.
     has_leader: bool,
@@ -42,7 +43,7 @@ impl History {
         self.entries.iter().copied().chain(applied)
     }
 
-    /// Whether the two logs have diverged, so that no single history explains both.
+    /// Whether this log and the `peer`'s log have provably diverged.
     fn contradicts(&self, peer: &Self) -> bool {
         let has_applied =
             |log: &Self, id: LogId| log.applied.is_some_and(|it| id.index <= it.index);
@@ -101,8 +102,8 @@ impl Quorum {
         };
         let (log, has_leader) = (&self.inner.log, self.leader().is_some());
         let (last, until) = (log.last_log_id(), until.min(log.bounds().1));
-        // While a snapshot is installed, the entries that it replaces may be uncommitted, so they
-        // are left out.
+        // While a snapshot is being installed, the log entries that it replaces may be uncommitted,
+        // so do not report them.
         let is_replaced =
             applied.is_some_and(|applied| last.is_none_or(|it| it.index < applied.index));
         // Unreadable entries are left out, because they prove nothing. The log scrubber reports the
@@ -140,12 +141,14 @@ impl Quorum {
         })
     }
 
-    /// Compares logs with member `id` unless the logs are known to agree, and returns whether the
-    /// logs differ. Stops this member if a majority has the other history.
+    /// Compares this controller's log with that of member `id`, unless they are known to agree, and
+    /// returns whether they have diverged. Stops this controller if its log has diverged from the
+    /// majority's.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
-        // A controller with an empty log queries every configured voter, itself included. It must not
-        // send itself a Raft request: a single voter treats one as proof of a second quorum, and stops.
+        // Never compare with this controller itself, although a controller with an empty log
+        // queries every configured voter. A sole voter that receives a Raft request takes it as
+        // proof of a second quorum, and stops.
         if id == self.identity().controller_id {
             return false;
         }
@@ -156,7 +159,8 @@ impl Quorum {
         if self.inner.comparisons.lock().differs.get(&key) == Some(&false) {
             return false;
         }
-        // The peer's own request is waiting for this comparison, and must not time out.
+        // Allow only half the request timeout, because the peer's own Raft request is waiting for
+        // this comparison and must not time out.
         let limit = self.inner.config.request_timeout() / 2;
         let compared = tokio::time::timeout(limit, self.find_contradiction(id, &voter)).await;
         let Ok(Some((differs, has_leader))) = compared else {
@@ -191,7 +195,8 @@ impl Quorum {
             let end = peer.last.map_or(0, |last| last.index + 1);
             Some((self.history(until.min(end)), peer))
         };
-        // Raft joins two logs at their last common id, so search backwards for that id.
+        // Raft resumes replication after the last log id that both logs share, so search backwards
+        // for that id.
         let (mut own, mut peer) = both(self.inner.log.bounds().1).await?;
         while !own.contradicts(&peer)
             && !own.meets(&peer)
@@ -219,7 +224,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a log from each entry's term and time. `applied` entries are known to be committed.
+    /// Builds a `History` from each entry's term and time. The first `applied` entries are known to
+    /// be committed.
     fn log(entries: &[(u64, i64)], applied: usize, is_applied_final: bool) -> History {
         let entries = entries.iter().zip(0..).map(|((term, time), index)| {
             let id = LogId::new(CommittedLeaderId::new(*term, 1), index);
@@ -240,8 +246,8 @@ mod tests {
     fn only_what_raft_cannot_explain_is_a_contradiction() {
         type Entries = &'static [(u64, i64)];
         let majority = [(1, 10), (2, 20), (2, 21)];
-        // Columns: this member's entries, how many it has applied, and whether the majority's last
-        // entry is final.
+        // Columns: the case's name, this member's entries, how many of them it has applied, the
+        // majority's `is_applied_final`, and whether the two logs contradict each other.
         let rows: [(&str, Entries, usize, bool, bool); 11] = [
             ("the same log",                   &[(1, 10), (2, 20), (2, 21)],          3, true,  false),
             ("an older copy",                  &[(1, 10)],                            1, true,  false),

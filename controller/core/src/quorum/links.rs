@@ -18,8 +18,8 @@ use super::types::ControllerId;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A voter's report counts until it has left more checks than this unanswered.
 const REPORT_CHECKS: u32 = 2;
-/// For this many rounds of checks after a voter has returned, other nodes may still report the
-/// voter as unreachable.
+/// For this many rounds of link checks after a voter is back up, other nodes may still report it as
+/// unreachable.
 const RETURN_CHECKS: u32 = 10;
 /// A member that gets no check for this long suspects its own listener. No broker's session
 /// expires that soon.
@@ -31,7 +31,7 @@ pub(super) struct Links {
     timeout: Duration,
     voters: Vec<Vec<ControllerId>>,
     links: BTreeMap<ControllerId, Link>,
-    /// The rounds of checks since this member started.
+    /// The number of rounds of link checks since this controller started.
     rounds: u32,
     /// When another member last checked its link to this one.
     pub checked_at: Option<Monotonic>,
@@ -41,7 +41,7 @@ pub(super) struct Links {
 struct Link {
     /// Checks are counted instead of time, so that a pause of this process blames nobody.
     unanswered: u32,
-    /// The last round in which the voter counted as down.
+    /// The last round of link checks in which the voter counted as down.
     down_in: u32,
     report: Option<NodeReport>,
 }
@@ -60,8 +60,8 @@ impl Links {
         self.links.retain(|id, _| others.contains(id));
         self.rounds += 1;
         for id in others {
-            // A new voter may replace a voter with the same id, which other nodes still report as
-            // unreachable.
+            // Treat a new voter as recently down. It may replace a voter with the same id, which
+            // other nodes still report as unreachable.
             let link = self.links.entry(*id).or_insert(Link {
                 down_in: self.rounds - 1,
                 ..Link::default()

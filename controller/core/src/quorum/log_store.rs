@@ -164,8 +164,8 @@ enum Job {
 }
 
 impl Job {
-    /// Whether the job's duration counts as a write time. A probe writes nothing, so its duration
-    /// would make the disk look faster than it is.
+    /// Whether this job's duration counts in the disk's write times. A `Probe` only syncs and
+    /// writes nothing, so it would make the disk look faster than it is.
     fn is_write(&self) -> bool {
         !matches!(self, Self::Probe(_))
     }
@@ -488,7 +488,7 @@ impl<D: Dir> Writer<D> {
             let syncs = match job {
                 None | Some(Job::Append { .. }) => 0,
                 Some(Job::Probe(_)) => 1,
-                // The job replaces a file, which takes two syncs.
+                // Every other job replaces a file, which takes two syncs.
                 Some(_) => 2,
             };
             self.pass_time(disk, syncs).await;
@@ -885,8 +885,9 @@ impl<D: Dir> RaftLogReader<TypeConfig> for LogStore<D> {
         };
         let until = until.min(self.bounds().1);
         let mut entries = self.limited_get_log_entries(from, until).await?;
-        // After a restart, the range is the whole log since the snapshot. Decoding it at once would
-        // hold this thread and the log's lock, and leave other nodes' requests unanswered.
+        // Read the range in pieces, and yield between them. After a restart, the range is the whole
+        // log since the snapshot. Decoding it all at once would block this thread and keep the log
+        // locked, leaving other nodes' requests unanswered.
         while let Some(next) = entries.last().map(|entry| entry.log_id.index + 1)
             && next < until
         {

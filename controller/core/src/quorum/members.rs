@@ -54,8 +54,9 @@ impl Quorum {
         let term = self.leading().ok_or_else(not_leader)?;
         let members = self.members().await.ok_or_else(not_leader)?;
         let steps = match self.probe_and_plan(change, &members).await {
-            // Retry once. These refusals depend on the probes, and a running controller can miss
-            // one probe if either side pauses or a connection breaks.
+            // Retry once. These two errors depend on which controllers answered the identity
+            // requests, and a running controller can miss one request if either side pauses or a
+            // connection breaks.
             Err(ChangeError::VoterNeeded(_) | ChangeError::Unsuitable(_)) => {
                 self.probe_and_plan(change, &members).await?
             }
@@ -146,7 +147,8 @@ impl Quorum {
         read.await.ok()
     }
 
-    /// Probes the members and the change's address once, and plans the change from the answers.
+    /// Sends one identity request to each member and to the address in `change`, and plans the
+    /// change of voters from the answers.
     async fn probe_and_plan(
         &self,
         change: &VoterChange,

@@ -512,13 +512,14 @@ impl Quorum {
         self.inner.published.image()
     }
 
-    /// Whether the image is at least as new as before this member's restart, and not empty. Until a
-    /// leader tells it which entries are committed, a member has applied only its snapshot.
+    /// Whether this controller's metadata image is non-empty and at least as new as before the
+    /// controller restarted. After a restart, a controller has applied only its snapshot until a
+    /// leader tells it which log entries are committed.
     pub fn has_replayed(&self) -> bool {
         let inner = &self.inner;
         let applied = inner.published.applied_end().unsigned_abs();
-        // The log may now be shorter than at the start, because the leader may have truncated
-        // uncommitted entries.
+        // The log may now be shorter than when this controller started, because the leader may have
+        // truncated uncommitted entries.
         applied > 0 && (applied >= inner.log_end_at_start || applied >= inner.log.bounds().1)
     }
 

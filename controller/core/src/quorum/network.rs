@@ -46,12 +46,13 @@ pub const PATH_VOTE: &str = "/raft/v1/vote";
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, the leader's vote → whether its lease is renewed. Older releases lack this path.
 pub const PATH_LEASE: &str = "/raft/v1/lease";
-/// POST, `()` → whether the recipient's disk syncs slowly. Older releases lack this path.
+/// A POST to this path, with `()` as its body, returns whether the recipient's disk syncs slowly.
+/// Older releases lack this path.
 pub const PATH_DISK: &str = "/raft/v1/disk";
 /// POST, `()` → the recipient's `NodeReport`. Older releases lack this path.
 pub const PATH_LINK: &str = "/raft/v1/link";
-/// POST, a log index → the [`History`](super::History) before that index. Older releases lack this
-/// path.
+/// A POST to this path, with a log index as its body, returns the recipient's
+/// [`History`](super::History) before that index. Older releases lack this path.
 pub const PATH_HISTORY: &str = "/raft/v1/history";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";

@@ -45,12 +45,13 @@ const RECENT_MS: i64 = 10 * 60 * 1_000;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
-/// More records or events than this are processed on a thread of their own, so that Raft's threads
-/// stay free to send heartbeats.
+/// The most metadata records or events that are processed on Raft's own threads. Larger batches go
+/// to a blocking thread, so that Raft stays free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
-/// A restart applies thousands of small batches in one call. The call yields after this many
-/// records, because a task that does not yield can hold up the timers and sockets of its runtime.
+/// How many metadata records are applied before the task yields. A restart applies thousands of
+/// small batches in one call, and a task that never yields can delay the timers and sockets of its
+/// runtime.
 const RECORDS_PER_YIELD: usize = 100;
 
 /// The results of applying the Raft log, such as the metadata image and the event history. The
@@ -105,7 +106,7 @@ struct Recent {
     bytes: usize,
 }
 
-/// An entry with its size and the time of its decision.
+/// An applied log entry, its size, and the time at which the active controller created it.
 type RecentEntry = (AppliedEntry, usize, i64);
 
 impl Recent {

@@ -1,8 +1,9 @@
-//! Stops a controller that has founded a second cluster in the place of a voter of the real one.
+//! Stops a controller that should be a voter in an existing cluster, but has founded a second
+//! cluster of its own instead.
 //!
-//! Invariant: only a controller that founded a quorum alone, and has never had another member, is
-//! stopped as a second cluster. A quorum created by a recovery was not founded that way, so the
-//! quorum that it replaced cannot stop it.
+//! Invariant: a controller is stopped for this reason only if it founded a quorum alone, and that
+//! quorum has never had another member. This never applies to a quorum created by a recovery, so
+//! the old quorum cannot stop the recovered one.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -26,8 +27,8 @@ pub(super) fn check<D: Dir>(dir: &D) -> io::Result<()> {
 }
 
 impl Quorum {
-    /// Whether this controller's quorum has turned out to be a second quorum of the cluster, or its
-    /// log has diverged from the majority's.
+    /// Whether this controller must stop, because it founded a second quorum for a cluster that
+    /// already had one, or because its log has diverged from the majority's.
     pub fn is_superseded(&self) -> bool {
         self.inner.is_superseded.load(Ordering::Relaxed)
     }
@@ -49,7 +50,7 @@ impl Quorum {
         self.stop_as_superseded(why).await;
     }
 
-    /// Ends the process, and keeps it from starting on this directory again.
+    /// Ends the process, and marks the metadata directory so that no controller starts on it again.
     pub(super) async fn stop_as_superseded(&self, why: String) {
         if self.inner.is_superseded.swap(true, Ordering::Relaxed) {
             return;

@@ -13,7 +13,7 @@ use super::{ControllerId, ControllerInfo, Quorum, Status};
 /// Timeout of one attempt to fetch a voter's features. Two attempts must fit in the time that a
 /// broker waits for a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
-/// How long a controller that does not answer delays the search for a member.
+/// How long `find_member` waits for a controller that does not answer.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of probing a voter's address.
@@ -98,8 +98,8 @@ impl Quorum {
         join_all(others).await.into_iter().flatten().next()
     }
 
-    /// Looks for another controller of this cluster that has newer metadata, at the configured
-    /// addresses. Returns the id and address of the controller that has applied the most entries.
+    /// Asks the configured controller addresses for another controller of this cluster that has
+    /// newer metadata. Returns the id and address of the one that has applied the most entries.
     pub async fn find_member(&self) -> Option<(ControllerId, String)> {
         let me = self.identity();
         let ask = |address: String| async move {

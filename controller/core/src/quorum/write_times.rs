@@ -19,9 +19,9 @@ pub(super) struct WriteTimes {
     slowest: (Duration, Monotonic),
     /// How long the last writes took, newest first. `None` until there were that many.
     recent: [Option<Duration>; 5],
-    /// When the next tick is due. A tick is late if the whole process was paused.
+    /// When the next call to `tick` is due. The call comes late if the whole process was paused.
     next_tick: Option<Monotonic>,
-    /// When the latest tick was due, and when it came.
+    /// When the latest call to `tick` was due, and when it actually happened.
     last_delay: (Monotonic, Monotonic),
 }
 
@@ -30,8 +30,9 @@ impl WriteTimes {
         (self.latest, self.ended) = (ended.since(started), ended);
         self.recent.rotate_right(1);
         self.recent[0] = Some(self.latest);
-        // Subtract the time for which the process was paused. After a pause, the write can end
-        // before or after the late tick, so both cases are checked.
+        // Do not blame the disk for a pause of the whole process. A pause delays the periodic call
+        // to `tick`, so subtract that delay from the write's duration. The delayed call may have
+        // happened already (`last_delay`), or may still be outstanding (`next_tick`).
         let delays = [self.last_delay, (self.next_tick.unwrap_or(ended), ended)];
         let paused = delays.map(|(due, came)| came.min(ended).since(due.max(started)));
         let took = self.latest.saturating_sub(paused.into_iter().sum());
@@ -46,9 +47,9 @@ impl WriteTimes {
         self.last_delay = (due.unwrap_or(now), now);
     }
 
-    /// Returns the shortest duration of the recent writes, which a single stall or large entry does
-    /// not raise. One fast write is enough for a result, so that other controllers can be compared
-    /// with a controller that has just restarted.
+    /// Returns the shortest duration among the recent writes, so that a single stall or large entry
+    /// does not affect the result. One fast write is enough for a result, so that a controller that
+    /// has just restarted can be compared with the others.
     pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
         let fastest = self.recent.into_iter().flatten().min()?;
         let may_be_slow = is_slow_disk(fastest.as_millis() as u64, [0].into_iter());

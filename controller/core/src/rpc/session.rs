@@ -43,8 +43,8 @@ pub(super) async fn open(
         loop {
             yield Ok::<_, Infallible>(Bytes::from_static(next));
             let left = epoch.wait_for(|epoch| *epoch != opened_under);
-            // A `Lagged` error also counts as a prompt, because the receiver may have missed its
-            // broker's prompt.
+            // Ask the broker for a heartbeat also after a `Lagged` error, because one of the missed
+            // messages may have been for this broker.
             let prompted = async {
                 while prompts.recv().await.is_ok_and(|broker| broker != request.broker_id) {}
             };

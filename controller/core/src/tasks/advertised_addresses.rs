@@ -1,8 +1,8 @@
-//! Finds the brokers whose advertised address for clients cannot be reached while the other
-//! brokers' addresses can.
+//! Finds the brokers whose advertised client address is unreachable although the other brokers'
+//! addresses are reachable.
 //!
-//! Invariant: the result is only reported. The controller may have another view of the network than
-//! the clients, so a failed probe never moves a leader.
+//! Invariant: the result is only reported, and never moves a leader, because the controller may see
+//! the network differently from the clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ use kuorum_transport::{CallError, Clock, Connection, Dialing, Instant};
 use crate::active::{Active, UnreachableListener};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Long enough for a lost SYN to be sent again.
+/// The timeout for connecting to a listener. It leaves time for a lost SYN to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
@@ -31,7 +31,8 @@ const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Connect,
-    /// Skipped with TLS, because the controller has no certificates for the clients' listeners.
+    /// Sends a request. This step is skipped on TLS listeners, because the controller has no
+    /// certificates for client listeners.
     Request,
 }
 
@@ -80,7 +81,8 @@ async fn probe_all<'a>(image: &'a MetadataImage, network: &dyn Dialing) -> Vec<P
         let address = address(listener);
         let owner = owners[&address];
         let failure = match network.probe(&address, deadline).await {
-            // The address can lead to only one of the two brokers, and a probe would not tell which.
+            // Two brokers advertise this address. It can lead to only one of them, and connecting
+            // would not tell which, so report the broker that registered later.
             _ if owner != broker.id => {
                 let cause = format!("broker {owner} advertises the same address");
                 Some((Step::Connect, cause))
@@ -147,9 +149,9 @@ async fn request_versions(connection: &Connection) -> Result<(), CallError> {
     connection.exchange(encode, deadline).await.map(drop)
 }
 
-/// Whether the failure is expected because the address is meant for another machine. A container
-/// may advertise `localhost` to the clients on its host, and the controller's connection to that
-/// address is then refused.
+/// Whether the failed connection is expected, because the advertised address is only valid on
+/// another machine. For example, a broker in a container may advertise `localhost` for the clients
+/// on its host, and the controller's connection to `localhost` is then refused.
 fn is_for_another_machine(host: &str, error: &CallError) -> bool {
     let host = host.trim_matches(['[', ']']);
     let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -157,9 +159,9 @@ fn is_for_another_machine(host: &str, error: &CallError) -> bool {
         && matches!(error, CallError::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the probes that failed at a step which at least half of the brokers pass on the same
-/// listener. If most brokers fail, they are not at fault: the controller is outside the clients'
-/// network, or the load balancers expect TLS.
+/// Returns the listeners whose probe failed at a step that at least half of the brokers pass on the
+/// listener of the same name. If most brokers fail, the brokers are not at fault: the controller is
+/// outside the clients' network, or the load balancers expect TLS.
 fn outliers(probes: &[Probe<'_>]) -> Vec<UnreachableListener> {
     let mut balance: BTreeMap<(&str, Step), isize> = BTreeMap::new();
     for probe in probes {

@@ -1,6 +1,7 @@
-//! Asks brokers to check for damage in the replicas that [`kuorum_rules::reductions`] waits for.
+//! Asks brokers to check a replica for damage before a reassignment makes it the partition's only
+//! replica. [`kuorum_rules::reductions`] selects the replicas.
 //!
-//! A read that finds damage starts a repair, and the read is repeated until it finds no damage.
+//! A check that finds damage starts a repair, and is repeated until it finds no damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +29,8 @@ struct Checks {
     remaining: BTreeMap<Replica, Remaining>,
 }
 
-/// Runs until dropped.
+/// Has brokers check for damage in the replicas that reassignments are waiting for. Runs until the
+/// future is dropped.
 pub async fn run(active: Active, brokers: BrokerClient, cluster_id: String, clock: Clock) {
     let mut checked = BTreeSet::new();
     let mut by_broker: BTreeMap<BrokerId, Checks> = BTreeMap::new();

@@ -42,8 +42,9 @@ impl MetadataImage {
         self.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL
     }
 
-    /// Whether the feature level allows refills (replicas download a restored topic's older
-    /// records), and allows the metadata to record the sequence numbers of restore points.
+    /// Whether the `kuorum.version` level is high enough for replicas to download a restored
+    /// topic's older records (a "refill"), and for the metadata to record the sequence numbers of
+    /// restore points.
     pub fn supports_refills(&self) -> bool {
         self.feature(KUORUM_VERSION) >= RESTORE_LEVEL
     }
@@ -66,9 +67,9 @@ impl MetadataImage {
         self.archive.locations.get(prefix).map(String::as_str)
     }
 
-    /// Returns the URL of each prefix that a restore point with this image may need, if the point
-    /// was found under `prefix` at `url`. If the whole archive was copied to `url`, the archive's
-    /// other prefixes were copied with it.
+    /// Maps each cluster's archive prefix to the URL at which to read it, for a restore point that
+    /// contains this image and was found under `prefix` at `url`. If the whole archive was copied
+    /// to `url`, the other prefixes that were in the same archive are read from `url` too.
     pub fn archive_locations_at(&self, prefix: &str, url: &str) -> BTreeMap<String, String> {
         let mut locations = self.archive_sources();
         let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
@@ -210,9 +211,9 @@ impl MetadataImage {
         }
     }
 
-    /// Whether `topic` is an internal topic that may hold groups' offsets for an archived topic.
-    /// Such a topic is left out of the archive only by its own `archive.enable`, not by the
-    /// cluster's default.
+    /// Whether `topic` is an internal topic that may contain groups' offsets for an archived topic.
+    /// If so, only `archive.enable` on the internal topic itself excludes it from the archive; the
+    /// cluster default does not.
     fn holds_archived_offsets(&self, topic: &str) -> bool {
         let own_value = |name: &str| {
             let settings = self.configs_of(&ConfigResource::Topic(name.to_owned()))?;

@@ -56,8 +56,8 @@ pub const OPERATIONS_LEVEL: i16 = 3;
 /// The level of [`KUORUM_VERSION`] from which nodes may store anything that release 0.3.0 cannot
 /// read.
 pub const INTEGRITY_LEVEL: i16 = 4;
-/// The level of [`KUORUM_VERSION`] from which nodes may store anything that commit 3fc22a2 cannot
-/// read, or would ignore.
+/// The level of [`KUORUM_VERSION`] from which nodes may store data that a build of commit 3fc22a2
+/// cannot read, or would ignore.
 pub const RESTORE_LEVEL: i16 = 5;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
@@ -364,7 +364,7 @@ impl MetadataImage {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
-    /// The first topic name that does not sort before `start`.
+    /// Returns the first topic name, in sorted order, that is equal to or after `start`.
     pub fn first_topic_name_from(&self, start: &str) -> Option<&str> {
         let first = self.topic_ids.range(start.to_owned()..).next();
         first.map(|(name, _)| name.as_str())
@@ -412,8 +412,8 @@ impl MetadataImage {
             let broker = self.broker(replica);
             broker.is_some_and(|broker| !broker.directories.contains(&directory))
         };
-        // A broker that lacks an awaited directory has started with another directory, on which it
-        // could lead, so its log does not count as unreadable.
+        // If the partition is waiting for a log directory that its broker started without, the log
+        // does not count as unreadable: the broker has another directory, on which it could lead.
         let is_awaited = partition.awaited_directory().is_some();
         match !is_awaited && partition.directory(replica).is_some_and(is_offline) {
             true => LogState::Unreadable,
@@ -568,10 +568,10 @@ impl PartitionImage {
         }
     }
 
-    /// Returns the log directory that a partition is waiting for: the directory holds all records
-    /// of the partition's only replica, but the broker has started without it. Such a replica has
-    /// left the ISR. Unlike a replica that is known to have lost records, it is not listed in
-    /// `last_known_elr`.
+    /// Returns the log directory that this partition is waiting for, if any. That directory
+    /// contains all records of the partition's only replica, but the broker has started without it.
+    /// The replica has then left the ISR, but is not listed in `last_known_elr`, unlike a replica
+    /// that is known to have lost records.
     pub fn awaited_directory(&self) -> Option<DirectoryId> {
         let [replica] = self.replicas[..] else {
             return None;

@@ -6,8 +6,9 @@ use std::fmt;
 use kuorum_protocol::glob::{matches_with, searched_len};
 use serde::{Deserialize, Serialize};
 
-/// The limit for the sum of [`searched_len`] over a list. The active controller matches every name
-/// in a request against the list, and handles no heartbeat meanwhile.
+/// The maximum cost of a list of patterns, measured as the sum of each pattern's [`searched_len`].
+/// The cost is limited because the active controller handles no heartbeats while it matches the
+/// names in a request against the list.
 const MAX_SEARCHED_LEN: usize = 500;
 
 /// Globs in which `*` stands for any text and `?` for one character. A glob that starts with `!`

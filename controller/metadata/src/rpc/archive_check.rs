@@ -51,7 +51,8 @@ pub struct ArchiveReport {
     pub problems: Vec<(TopicId, PartitionIndex, String)>,
     /// How many further problems there are.
     pub omitted: usize,
-    /// The restored partitions that are being refilled, each with the percentage downloaded.
+    /// The restored partitions whose older records the broker is downloading from the archive, each
+    /// with the percentage downloaded.
     #[serde(default)]
     pub refills: Vec<(TopicId, PartitionIndex, u8)>,
 }

@@ -49,8 +49,9 @@ pub enum Step {
     CutRecords,
     /// End the pause.
     Resume,
-    /// Find out whether transactions have written to `topics`. This step is sent only if partitions
-    /// of `topics` are offline. Needs `kuorum.version` 5.
+    /// Asks the broker's transaction coordinators whether any transaction has written to `topics`.
+    /// This step of taking a restore point is sent only if partitions of `topics` are offline.
+    /// Needs `kuorum.version` 5.
     CheckUnused { topics: BTreeSet<String> },
     /// Start uploading the records that the archive lacks.
     Upload {
@@ -69,7 +70,8 @@ pub enum StepReply {
     Done,
     /// The partitions of `__transaction_state` whose coordinators were paused until now.
     Resumed(Vec<(PartitionIndex, LeaderEpoch)>),
-    /// The partitions of `__transaction_state` whose coordinators know no transaction in the topics.
+    /// The reply to `CheckUnused`: the partitions of `__transaction_state` whose coordinators know
+    /// of no transaction that wrote to the requested topics.
     Unused(Vec<(PartitionIndex, LeaderEpoch)>),
     Uploading,
     /// The wanted partitions, except those of topics that have been deleted.

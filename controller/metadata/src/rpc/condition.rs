@@ -19,17 +19,19 @@ pub struct Condition {
     pub damaged: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
     /// The brokers whose internal listener did not answer this broker's latest request.
     pub unreachable: BTreeSet<BrokerId>,
-    /// The leaders from which this broker has lately fetched as much as it could.
+    /// The leaders from which this broker has recently been fetching as fast as it could.
     pub saturated: BTreeSet<BrokerId>,
     pub disks: BTreeMap<DirectoryId, DiskCondition>,
-    /// How each log directory that has not failed responds. Older brokers report none.
+    /// How promptly the disk of each log directory syncs. Failed directories are omitted, and
+    /// brokers of older releases report no directories.
     pub syncs: BTreeMap<DirectoryId, SyncStatus>,
     pub unverified: UnverifiedLogs,
     /// Whether the broker can neither open files nor accept connections.
     pub lacks_descriptors: bool,
 }
 
-/// How a log directory's disk responds, from the best status to the worst.
+/// How promptly a log directory's disk completes its operations. The variants are ordered from best
+/// to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SyncStatus {
     /// A sync has just completed in time, and no operation was late recently.
@@ -45,13 +47,13 @@ pub enum SyncStatus {
 /// What the active controller has concluded about a hung disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HangVerdict {
-    /// No other disk syncs in time either, so the hung directory is used as usual.
+    /// No other disk syncs in time either, so the hung log directory keeps being used as usual.
     Shared,
-    /// Some partition needs the directory, so the directory stays online. A replica in it gives up
-    /// its leadership or ISR membership only if another replica can take its place.
+    /// Some partition needs the hung log directory, so the directory stays online. A replica in
+    /// that directory gives up its leadership or ISR membership only if another replica can take
+    /// its place.
     Needed,
-    /// Every partition can do without the directory, so the directory goes offline until it
-    /// recovers.
+    /// No partition needs the hung log directory, so the directory goes offline until it recovers.
     Dispensable,
 }
 
@@ -59,15 +61,17 @@ pub enum HangVerdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DiskOrders {
-    /// Whether to sync idle disks, so that a late disk can be compared with them.
+    /// Whether the broker should sync its idle disks, so that the controller can compare a slow
+    /// disk with them.
     pub probe: bool,
-    /// The verdicts on the hung directories of all brokers. A directory without a verdict yet is
-    /// omitted.
+    /// The controller's verdict on each hung log directory in the cluster. A directory that has no
+    /// verdict yet is omitted.
     pub hung: BTreeMap<DirectoryId, HangVerdict>,
 }
 
 impl DiskOrders {
-    /// Returns the replicas whose disks are hung while others work, but which stay online.
+    /// Returns the partition's replicas whose log directory stays online although its disk is hung
+    /// and other disks work.
     pub fn hung_replicas(&self, partition: &PartitionImage) -> BTreeSet<BrokerId> {
         let is_hung = |replica: &BrokerId| {
             let directory = partition.directory(*replica);

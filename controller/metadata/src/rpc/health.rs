@@ -1,4 +1,5 @@
-//! The one request with which a controller learns everything that health needs from a broker.
+//! The request with which a controller fetches, in one call, everything that the health report
+//! needs from a broker.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use super::security::SecurityReport;
 /// each part of the report.
 pub const PATH_HEALTH: &str = "/internal/v1/health";
 
-/// What may be wrong on one broker. `P` is the admin API's `GroupPartition`.
+/// One broker's contribution to the health report. `P` is the admin API's `GroupPartition`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "P: Deserialize<'de> + Default"))]
 pub struct BrokerHealth<P> {
@@ -20,7 +21,8 @@ pub struct BrokerHealth<P> {
     pub security: Option<SecurityReport>,
     pub strays: Vec<StrayLog>,
     pub truncations: Vec<CommittedTruncation>,
-    /// The truncations of uncommitted records that this broker had acknowledged with `acks=1`.
+    /// This broker's truncations of records that it had acknowledged with `acks=1`, but that were
+    /// never committed.
     pub acknowledged_alone: Vec<CommittedTruncation>,
     pub damage: Vec<DamageReport>,
     pub rebuilt_files: Vec<String>,
@@ -29,18 +31,20 @@ pub struct BrokerHealth<P> {
     pub mirrors: Vec<MirrorReport>,
     /// The share groups' partitions that need an operator or whose state is unknown.
     pub share_problems: Option<CoordinatorPage<(String, P)>>,
-    /// `None` if the groups could not be examined in time.
+    /// The findings about the groups that this broker coordinates, or `None` if the groups could
+    /// not be examined in time.
     pub group_notes: Option<Vec<GroupNote>>,
-    /// Descriptions of the report's other parts that failed or took too long.
+    /// A description of each part of this health report, other than `group_notes`, that failed or
+    /// took too long.
     pub unfinished: Vec<String>,
 }
 
-/// What a broker's replicas outside the ISR have left to fetch.
+/// How much data a broker's out-of-sync replicas must still fetch from their leaders.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CopyReport {
     pub remaining_bytes: u64,
-    /// How many bytes per second `remaining_bytes` has lately shrunk by, or `None` in the first
-    /// seconds.
+    /// The recent rate at which `remaining_bytes` has been shrinking, in bytes per second. It is
+    /// `None` for the first few seconds of copying.
     pub gain_per_second: Option<i64>,
 }
 

@@ -10,41 +10,44 @@ use serde::{Deserialize, Serialize};
 /// Older brokers take any byte for a keep-alive.
 pub const HEARTBEAT_PROMPT: u8 = b'!';
 
-/// Identifies one [`HoldRequest`] among the requests of all controllers.
+/// Identifies one [`HoldRequest`] (a request to delay `acks=1` writes), uniquely across all
+/// controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldRequestId {
     pub controller_epoch: ControllerEpoch,
     pub number: u64,
 }
 
-/// What the controller asks of a broker in a heartbeat reply. Each request replaces the previous
-/// one.
+/// The part of a heartbeat reply that tells a broker which partitions' `acks=1` writes to hold
+/// (delay) for a planned change of leader. Each request replaces the previous one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldRequest {
     pub id: HoldRequestId,
-    /// How long after this heartbeat the controller fences a silent broker.
+    /// How long after this heartbeat the controller will fence the broker, unless another heartbeat
+    /// arrives.
     pub session_ms: u64,
-    /// The metadata up to this offset has every election that was decided before this reply.
+    /// An offset in the metadata log. The log up to this offset contains every leader election that
+    /// was decided before this reply.
     pub metadata_offset: i64,
     /// The partitions for which a change of leader is planned.
     pub partitions: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
 }
 
-/// What a broker reports in a heartbeat about the partitions whose `acks=1` writes it was asked to
-/// hold.
+/// The part of a heartbeat in which a broker reports on the partitions whose `acks=1` writes it was
+/// asked to hold (delay).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HoldReport {
-    /// The latest request that the broker has received.
+    /// The id of the latest `HoldRequest` that the broker has received.
     pub request: Option<HoldRequestId>,
     pub partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Successors>>,
-    /// Set when a controlled shutdown nears its deadline. The controller then elects without
-    /// waiting.
+    /// Set when the broker's controlled shutdown nears its deadline. The controller then elects new
+    /// leaders without waiting for this broker to report which followers have caught up.
     pub is_out_of_time: bool,
 }
 
-/// The replicas that can take over a partition whose `acks=1` writes are held, without losing an
-/// acknowledged record.
+/// The replicas that can become a partition's leader without losing an acknowledged record, as long
+/// as the current leader keeps delaying `acks=1` writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successors {
     pub leader_epoch: LeaderEpoch,

@@ -172,6 +172,7 @@ pub struct ClientReport<U> {
     pub connections: usize,
     /// When the oldest connection was opened.
     pub since: Timestamp,
-    /// Brokers up to 0.4.0 do not count usage.
+    /// The client's traffic and errors. It is `None` from brokers up to release 0.4.0, which do not
+    /// count them.
     pub usage: Option<U>,
 }

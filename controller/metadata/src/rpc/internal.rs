@@ -193,11 +193,11 @@ pub struct ListenerReport {
     pub limit: u64,
     /// Advice on how to raise the limit.
     pub advice: String,
-    /// The connections that got past TLS and SASL since the broker started. `None` for a listener
-    /// with neither, and from brokers up to 0.4.0.
+    /// The number of connections that have completed TLS and SASL since the broker started. It is
+    /// `None` if the listener uses neither, or if the broker's release is 0.4.0 or older.
     pub logins: Option<u64>,
-    /// The connections that failed TLS or SASL, or 0 if the last failure was more than five minutes
-    /// ago.
+    /// The number of connections that failed TLS or SASL, or 0 if the last failure was more than
+    /// five minutes ago.
     pub refused_logins: u64,
     /// Whether clients need a certificate, but the trust store has no certificate that is allowed
     /// to issue certificates.
@@ -205,12 +205,14 @@ pub struct ListenerReport {
     /// A certificate in the trust store that has signed a client's certificate, but is not a
     /// certificate authority.
     pub unusable_issuer: Option<String>,
-    /// `None` for a listener with neither TLS nor SASL, and from brokers up to 0.5.0.
+    /// The listener's recent successful and refused logins. It is `None` if the listener uses
+    /// neither TLS nor SASL, or if the broker's release is 0.5.0 or older.
     pub recent_logins: Option<RecentLogins>,
 }
 
-/// Who got into a listener and who did not, so that brokers can be compared. Names are hashed,
-/// because people sometimes type a password as their user name.
+/// The clients that recently logged in to a listener or were refused, so that the controller can
+/// compare brokers. User names are hashed, because people sometimes type a password as their user
+/// name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentLogins {
@@ -220,7 +222,7 @@ pub struct RecentLogins {
     pub refusals: Vec<LoginRefusal>,
 }
 
-/// One client's refusal for one reason.
+/// A refused login, identified by the client and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LoginRefusal {
     pub kind: RefusalKind,
@@ -230,14 +232,14 @@ pub struct LoginRefusal {
     pub reason: u32,
 }
 
-/// What a refusal says about the client.
+/// The kind of a refused login, which indicates whether the client or the broker may be at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusalKind {
     /// The client's password is wrong, or its token has expired. No broker should accept this
     /// client.
     Outdated,
-    /// This broker's own settings, keys or certificates have refused a user.
+    /// The broker refused a named user because of the broker's own settings, keys or certificates.
     User,
     /// The login failed before the client had named a user.
     #[serde(other)]

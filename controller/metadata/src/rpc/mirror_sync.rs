@@ -11,14 +11,15 @@ pub const PATH_COPY_OFFSETS: &str = "/internal/v1/groups/copy-offsets";
 /// offset. Returns 409 unless the broker leads the partition and the offset is committed.
 pub const PATH_READ_BATCHES: &str = "/internal/v1/batches";
 
-/// A group's committed offset. The source's leader epoch is left out, because consumers would compare
-/// it with this cluster's epochs.
+/// A group's committed offset on a mirror's source cluster. The source's leader epoch is left out,
+/// because consumers would compare it with this cluster's leader epochs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOffset {
     pub topic: String,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    /// Applications keep state here, such as the stream time of Kafka Streams.
+    /// The metadata string that was committed with the offset. Applications keep state in it, such
+    /// as the stream time of Kafka Streams.
     pub metadata: String,
     /// When the controller last saw this offset change at the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,7 +30,8 @@ pub struct GroupOffset {
 pub struct GroupOffsets {
     pub group: String,
     pub offsets: Vec<GroupOffset>,
-    /// Whether these are a share group's start offsets.
+    /// Whether the offsets are a share group's start offsets, rather than a consumer group's
+    /// committed offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_share: bool,
 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const PATH_PRESENCE: &str = "/rpc/v1/brokers/presence";
 /// POST, no body → the controller's wall time. Older controllers respond with 404.
 pub const PATH_TIME: &str = "/rpc/v1/time";
-/// POST to a broker, no body → its [`ExpiryTime`], or `null` while it starts. Older brokers respond
-/// with 404.
+/// A POST to this path on a broker, without a body, returns the broker's [`ExpiryTime`], or `null`
+/// while the broker is starting. Brokers of older releases respond with 404.
 pub const PATH_EXPIRY_TIME: &str = "/internal/v1/expiry-time";
 
 /// A broker's sign of life to a controller that does not get its heartbeats.
@@ -55,28 +55,29 @@ pub struct ClockSkew {
     pub own: Option<i64>,
     /// Controllers' clocks, with their ids.
     pub controllers: Vec<(u64, i64)>,
-    /// Set while the broker expires data by an earlier time than it uses for everything else.
+    /// Set while the clock that the broker uses to expire data is behind the clock that it uses for
+    /// everything else.
     #[serde(default)]
     pub expiry: Option<ExpirySkew>,
 }
 
-/// The earlier time by which a broker expires data.
+/// How far the clock that a broker uses to expire data is behind the broker's ordinary time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpirySkew {
-    /// The offset in seconds. It is negative, because the fields of [`ClockSkew`] count how far a
-    /// time is ahead.
+    /// The expiry clock minus the broker's ordinary time, in seconds. The value is negative,
+    /// because the fields of [`ClockSkew`] count how far a clock is ahead.
     pub seconds: i64,
-    /// How much longer the broker expires data by the earlier time. `None` while no later time is
-    /// confirmed.
+    /// How many more seconds the broker's expiry clock stays behind. It is `None` while the broker
+    /// has no confirmed later time to advance that clock to.
     pub remaining_seconds: Option<u64>,
 }
 
-/// The time by which a broker expires data. A broker that is starting asks other brokers for this
-/// time.
+/// The time that a broker uses to decide which data has expired. A broker that is starting asks the
+/// other brokers for this time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiryTime {
     pub time: Timestamp,
-    /// A later time that is confirmed, and the milliseconds until the broker starts to use that
-    /// time.
+    /// A confirmed later time to which the broker will advance its expiry clock, and the
+    /// milliseconds until it does so.
     pub next: Option<(Timestamp, u64)>,
 }

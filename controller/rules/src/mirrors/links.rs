@@ -271,8 +271,8 @@ fn check_topics(topics: &Patterns) -> Result<(), String> {
     }
 }
 
-/// Checks only patterns that change, so that a mirror whose existing patterns are too slow can
-/// still be paused.
+/// Refuses a mirror whose glob patterns could take too long to match. Only changed patterns are
+/// checked, so that a mirror whose existing patterns are too slow can still be paused.
 fn check_cost(image: &MetadataImage, link: &MirrorLink) -> Result<(), String> {
     let known = image.mirror(&link.name);
     if known.is_none_or(|known| known.topics != link.topics) {

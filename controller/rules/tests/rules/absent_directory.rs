@@ -13,8 +13,8 @@ use crate::world::{World, home};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The broker starts on this directory, and finds its log in this state. Directory 0 is the
-    /// broker's original directory.
+    /// The broker starts on the log directory with this number, and reports this `LogState` for its
+    /// log. Directory 0 is the broker's original directory.
     Start(u128, LogState),
     UncleanElection,
     /// A controller of an older release records that the log is in this directory.
@@ -56,7 +56,7 @@ fn take(world: &mut World, step: Step) {
             });
         }
     }
-    // A broker reports where its log is after every change.
+    // After every step, report which directory contains the log, as a real broker does.
     let in_use = world.image.broker(BrokerId(1)).unwrap().directories[0];
     let request = AssignDirectoriesRequest {
         broker_id: BrokerId(1),
@@ -73,7 +73,8 @@ fn a_sole_replica_leads_again_only_on_the_directory_with_all_records() {
     use LogState::{Behind, Empty, Intact};
     use Step::{OlderControllerAssigns, Start, UncleanElection};
     let (unmounted, mounted) = (Start(1, Empty), Start(0, Intact));
-    // The empty log that the broker created on the wrong directory is intact at later starts.
+    // The broker starts on the wrong directory again. The empty log that it created there the first
+    // time is now reported as intact.
     let again = Start(1, Intact);
     let rows: [(&str, &[Step], bool); 13] = [
         ("not mounted", &[unmounted], false),

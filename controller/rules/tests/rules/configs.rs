@@ -1210,7 +1210,8 @@ fn replacing_the_defaults_removes_only_what_kafka_would() {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     };
     let forever = "log.retention.ms=-1";
-    // Columns: the defaults besides `KEPT`, the request, its outcome, and the defaults afterwards.
+    // Columns: the cluster defaults that are set in addition to `KEPT`, the request, its expected
+    // outcome, and the expected defaults afterwards.
     for (before, request, expected, after) in [
         (forever,            "num.partitions=1000",              Refused, forever),
         (forever,            "num.partitions=9 acks.durability=flushed", Refused, forever),

@@ -36,7 +36,8 @@ fn reassign(replicas: Option<&str>) -> Command {
     })
 }
 
-/// Broker 1 can hold `acks=1` writes, and leads a partition whose replicas are 2, 1 and 3.
+/// Builds a cluster in which broker 1 supports delaying `acks=1` writes, and leads a partition
+/// whose replicas are 2, 1 and 3.
 fn world() -> World {
     let mut world = World::with_brokers(4);
     world.topic("t", "1,2,3");
@@ -49,7 +50,8 @@ fn leader(world: &World) -> i32 {
     world.partition("t", 0).leader.unwrap().0
 }
 
-/// Builds a heartbeat of broker 1 that names successors in response to `request`.
+/// Builds a heartbeat in which broker 1 answers `request` by reporting the followers in
+/// `successors` as caught up.
 fn naming(world: &World, request: &HoldRequest, successors: &str) -> HeartbeatRequest {
     let successors = Successors {
         leader_epoch: world.partition("t", 0).leader_epoch,
@@ -73,7 +75,8 @@ fn name(world: &mut World, request: &HoldRequest, successors: &str) -> HoldReque
     send(world, &heartbeat)
 }
 
-/// Runs a controller tick, and returns the hold request that broker 1 then gets.
+/// Runs a controller tick, and returns the request to delay `acks=1` writes that broker 1 then gets
+/// in its heartbeat reply.
 fn ask(world: &mut World) -> HoldRequest {
     let mut heartbeat = world.heartbeat(1);
     heartbeat.hold = Some(HoldReport::default());

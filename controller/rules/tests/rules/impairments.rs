@@ -1,4 +1,5 @@
-//! Damaged, full and unreachable leaders hand over, and lead only as a last resort.
+//! Tests that a replica that is damaged, on a full disk or unreachable gives up its leadership, and
+//! is elected only as a last resort.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +24,9 @@ fn cluster(brokers: i32, replicas: &str) -> World {
     world
 }
 
-/// Sends a heartbeat with the broker's share of `faults`, such as `1:damaged 2:full 3:1`. The last
-/// of these means that broker 3 cannot reach broker 1.
+/// Sends a heartbeat in which `broker` reports those of the `faults` that start with its id. An
+/// example of `faults` is `1:damaged 2:full 3:1`, where `3:1` means that broker 3 cannot reach
+/// broker 1.
 fn report(world: &mut World, broker: i32, faults: &str) {
     let mut beat = world.heartbeat(broker);
     let (condition, prefix) = (&mut beat.condition, format!("{broker}:"));
@@ -68,7 +70,8 @@ fn leader(world: &World, topic: &str) -> i32 {
 
 #[test]
 fn the_most_suitable_replica_leads() {
-    // Brokers, replicas and faults; then the leader and the brokers that count as cut off.
+    // Columns: the number of brokers, the replicas, the faults, the expected leader, and the
+    // brokers that are expected to count as cut off.
     let rows = [
         (3, "1,2,3", "1:damaged", 2, ""),
         (3, "1,2,3", "1:full 2:damaged", 3, ""),
@@ -132,8 +135,8 @@ fn transactions_are_coordinated_away_from_a_broken_link() {
     assert_eq!(leader(&world, "a"), 1);
 }
 
-/// The links to one broker may be confirmed as down first, or expire last. That broker must not
-/// seem to be the only one that is cut off.
+/// When all links fail together, the links to one broker may be the first to be confirmed as down,
+/// or the last to recover. The controller must not conclude that only this broker is cut off.
 #[test]
 fn nobody_is_blamed_when_all_links_fail_and_recover_at_about_the_same_time() {
     let mut world = cluster(3, "1,2,3");
@@ -294,7 +297,7 @@ fn a_hung_disk_gives_up_only_what_a_member_that_syncs_in_time_can_take() {
         ("1,2,3", "2:hung 1:hung 3:fast", Some(Needed), [3, 3]),
         ("1", "1:hung 2:fast 3:fast", Some(Needed), [2, 1]),
         ("1,2", "2:hung 1:hung 3:fast", Some(Needed), [3, 1]),
-        // Broker 3 runs an older release.
+        // Broker 3 reports no disk status, like a broker of an older release.
         ("1", "1:hung 2:hung", Some(Dispensable), [1, 1]),
     ];
     for row @ (replicas, faults, verdict, leaders) in rows {
@@ -329,7 +332,8 @@ fn a_hung_disk_that_stays_online_is_reported_as_slow() {
     assert_eq!(world.soft.impairments().slow_disks().count(), 3);
 }
 
-/// The leader proposes an ISR. It sends its high watermark only if it is stalled.
+/// Makes the leader propose `members` as the ISR. Passing a `high_watermark` signals that the
+/// leader's records reach no follower.
 fn propose(world: &mut World, members: &str, high_watermark: Option<i64>) {
     let (partition, sender) = (world.partition("a", 0), leader(world, "a"));
     let with_epoch = |member: BrokerId| (member, world.epoch(member.0));

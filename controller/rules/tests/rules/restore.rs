@@ -382,7 +382,8 @@ fn a_broker_whose_disks_are_too_small_is_named() {
     );
 }
 
-/// Three brokers with an archive, and the topic `t` on the first two.
+/// Builds a cluster of three brokers with an archive, and with the topic `t` on the first two
+/// brokers.
 fn with_archive() -> (World, TopicId) {
     let mut world = World::with_brokers(3);
     let own = prefix("c", world.image.quorum_id().unwrap());
@@ -417,7 +418,7 @@ fn only_partitions_that_every_replica_has_lost_are_restored() {
         ("1,2,3", "", true, Some(100), None),
         ("1,2", "3", true, Some(100), Some("is split")),
         ("1,2,3", "", false, None, Some("needs an unclean election")),
-        // Broker 2 may return with the records.
+        // Nothing is restored while broker 2 may still have the records.
         ("1,3", "", true, None, None),
         ("1,3", "2", true, None, None),
     ] {

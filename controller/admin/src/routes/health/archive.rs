@@ -23,7 +23,7 @@ const CODES: [(ProblemKind, HealthCode); 7] = [
     (ProblemKind::Damaged, HealthCode::ArchiveDamaged),
 ];
 
-/// Returns the findings for the archive's own status.
+/// Returns the health findings about the archive.
 pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Finding> {
     let brokers = &admin.broker_client.health(image).await;
     let mut findings = check(&Context {
@@ -40,7 +40,8 @@ pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Findin
     findings
 }
 
-/// Only the active controller knows the archive's state, and a standby is unhealthy anyway.
+/// Returns the health findings about the archive. A standby controller returns none: only the
+/// active controller knows the archive's state, and a standby's own report is unhealthy anyway.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,
@@ -52,7 +53,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     if !image.supports_archive() {
-        // Only a note, so that a rolling upgrade can add the setting.
+        // The feature level is too low for an archive. That is a note rather than a problem, so
+        // that operators can add `archive.url` during a rolling upgrade.
         let url = archive.url().map(Item::cluster);
         return vec![Finding::new(HealthCode::ArchiveNeedsUpgrade, url)];
     }
@@ -88,7 +90,9 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Returns the problems that the store check cannot report, because it does not run or has not yet.
+/// Returns the archive problems that the periodic check of the object store cannot report: this
+/// controller has no `archive.url` although the cluster uses one, or the first check has not
+/// finished.
 fn unreported(
     admin: &Admin,
     image: &MetadataImage,
@@ -99,7 +103,8 @@ fn unreported(
             .answered
             .values()
             .find_map(|it| it.archive.url.as_deref());
-        // Compaction waits for the chunks of an archived topic, even if it has none yet.
+        // The archive is needed as soon as any topic has archiving enabled, even if nothing was
+        // uploaded yet, because compaction waits for the topic's uploads.
         let is_needed = || {
             image
                 .topics()
@@ -160,8 +165,8 @@ fn unsaved_deletion(admin: &Admin, image: &MetadataImage) -> Finding {
     )
 }
 
-/// A retention that is shorter than the interval between restore points was most likely given in
-/// the wrong unit.
+/// Reports an `archive.retention.ms` that is shorter than the interval between restore points. The
+/// value was most likely given in the wrong unit.
 fn short_retention(archive: &Archive, image: &MetadataImage) -> Finding {
     let retention = image.archive_retention();
     let is_short = archive.is_enabled() && retention < image.archive_interval();

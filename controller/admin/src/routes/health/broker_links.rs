@@ -1,4 +1,5 @@
-//! Health checks for the links between running brokers, and their ability to accept connections.
+//! Health checks for the network links between running brokers, and for whether each broker accepts
+//! connections.
 
 use kuorum_controller_core::active::UnreachableListener;
 use kuorum_metadata::health::HealthCode;

@@ -23,8 +23,9 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(HealthCode::ClockSkew, items)]
 }
 
-/// Returns each clock's distance from the time by which most brokers expire data. The clocks that
-/// differ come first, because a report lists only a few items.
+/// Returns one item per node, with how far its clock is from the median time that brokers use to
+/// expire data. Clocks that differ from the median come first, because the health report lists only
+/// a few items.
 fn clocks(skews: &BTreeMap<BrokerId, ClockSkew>, active: ControllerId) -> Vec<Item> {
     if skews.values().all(|skew| *skew == ClockSkew::default()) {
         return Vec::new();

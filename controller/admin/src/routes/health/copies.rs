@@ -1,5 +1,5 @@
-//! Reports how much each broker has left to copy from leaders, and about how long the copying will
-//! take.
+//! Reports how much data each broker must still replicate from partition leaders, and roughly how
+//! long that will take.
 
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::health::CopyReport;

@@ -1,5 +1,5 @@
-//! Reports replicas that await a repair, records that every replica lacked, and files that were set
-//! aside.
+//! Reports replicas that are waiting for a repair, records that were missing from every replica,
+//! and damaged files that brokers moved aside.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::health::HealthCode;
@@ -14,7 +14,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let mut reports = Vec::from_iter(answered.map(|(broker, report)| (broker, report.clone())));
     let impairments = cx.admin.active.impairments();
     for &broker in &cx.brokers.silent {
-        // Heartbeats name the damaged replicas too, but not the offsets.
+        // This broker sent no health report, so use its heartbeats. They name the damaged replicas,
+        // but not the damaged offsets.
         let damaged = impairments.damaged().filter(|it| it.0 == broker);
         let mut known = Vec::from_iter(damaged.map(|(_, topic_id, partition)| DamageReport {
             topic_id,

@@ -1,8 +1,9 @@
-//! What health checks return, and how it becomes the report for one caller.
+//! The findings that health checks return, and how they are turned into the health report for one
+//! caller.
 //!
 //! Invariant: topics, groups and transactional ids are named only in an [`Item`], and items are
-//! filtered before any text is built from them. Codes and counts are never filtered, so the cluster
-//! looks equally healthy to every caller.
+//! filtered by the caller's permissions before any text is built from them. Health codes and counts
+//! are never filtered, so the cluster looks equally healthy to every caller.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -29,7 +30,8 @@ pub(super) enum Subject {
         group: String,
         topic: String,
     },
-    /// An open transaction in a topic. Its id is unknown if no coordinator tracks it.
+    /// An open transaction in a topic. The transactional `id` is `None` if no coordinator tracks
+    /// the transaction.
     Transaction {
         topic: String,
         id: Option<String>,
@@ -93,7 +95,8 @@ impl Item {
         Self::new(Subject::Topic(topic.to_owned()), format!("{topic}-{index}"))
     }
 
-    /// An item, such as a file path, for callers who may describe every topic.
+    /// Creates an item whose text may name any topic, as a file path does. Only callers who may
+    /// describe every topic see the item.
     pub(super) fn any_topic(text: impl Into<String>) -> Self {
         Self::new(Subject::AnyTopic, text)
     }
@@ -121,12 +124,13 @@ impl Item {
 
 type Advise = Box<dyn Fn(&[Item]) -> String + Send + Sync>;
 
-/// A problem or a note, with all the items that it applies to. Without items it is not reported.
+/// A problem or a note in the health report, with all the resources (items) that it applies to. A
+/// finding without items is not reported.
 pub(crate) struct Finding {
     pub(crate) code: HealthCode,
     pub(crate) severity: Severity,
     pub(crate) count: usize,
-    /// Set by [`arrange`].
+    /// The code of the finding that is the root cause of this one. [`arrange`] sets it.
     pub(crate) caused_by: Option<HealthCode>,
     items: Vec<Item>,
     meaning: String,
@@ -135,10 +139,11 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    /// A finding with its code's severity, meaning and remedy.
+    /// Creates a finding with the severity, meaning and remedy that are declared for `code`.
     pub(super) fn new(code: HealthCode, items: impl IntoIterator<Item = Item>) -> Self {
         let mut items = Vec::from_iter(items);
-        // The internal topics' many partitions would otherwise fill the sample.
+        // List internal topics last. Their many partitions would otherwise fill the few items
+        // (`SAMPLE`) that the report shows.
         items.sort_by_key(Item::is_internal);
         let definition = code.definition();
         Self {
@@ -225,8 +230,8 @@ pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Findin
         let cause = findings[index].root_cause(&findings[..index]);
         findings[index].caused_by = cause;
         if findings[index].severity.is_problem() {
-            // A note that explains a problem is listed among the problems, above the problem that
-            // it explains.
+            // If the cause of this problem is only a note, raise the note to a warning, so that it
+            // is listed among the problems, above its consequence.
             let notes = findings
                 .iter_mut()
                 .filter(|it| it.severity == Severity::Notice);
@@ -244,7 +249,7 @@ pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Findin
     findings
 }
 
-/// Builds the report from the items whose subject `is_visible`.
+/// Builds the health report, naming only the items whose subject passes `is_visible`.
 pub(super) fn report(
     findings: impl IntoIterator<Item = Finding>,
     is_visible: impl Fn(&Subject) -> bool,
@@ -311,7 +316,8 @@ mod tests {
 
     #[test]
     fn a_consequence_is_listed_beneath_the_cause_that_accounts_for_its_nodes() {
-        // Each finding is a code with its nodes. In the report, `<` precedes the cause.
+        // Each row has the findings, written as `CODE:nodes`, and then the expected report, in
+        // which `A<B` means that A is caused by B.
         let rows = [
             (
                 "UNDER_REPLICATED_PARTITIONS:2 SLOW_DISK:3 CONTROLLERS_UNREACHABLE:2 FENCED_BROKERS:2",

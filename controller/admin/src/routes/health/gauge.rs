@@ -14,14 +14,15 @@ use super::finding::{Finding, arrange};
 use super::{examine, voters};
 use crate::Admin;
 
-/// How long scrapes share one report, so that frequent scrapes do not add to the brokers' work.
+/// How long metrics scrapes reuse one health report, so that frequent scrapes do not add to the
+/// brokers' work.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The findings of the last scrape. Clones share them.
+/// A cache of the health findings from the last metrics scrape. Clones share the cache.
 #[derive(Clone, Debug, Default)]
 pub struct HealthGauge(Arc<Mutex<Option<(Instant, Counts)>>>);
 
-/// The findings without their texts.
+/// The count for each health code, without the findings' texts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts(Vec<Count>);
 
@@ -78,7 +79,8 @@ impl Counts {
         Self(counts)
     }
 
-    /// Returns the count of each of the archive's problems.
+    /// Returns the name and count of each `ARCHIVE_*` health code that is a problem rather than a
+    /// note.
     pub(crate) fn of_archive(&self) -> Vec<(&'static str, usize)> {
         let problems = self.0.iter().filter(|count| count.severity.is_problem());
         let named = problems.map(|count| (count.code.name(), count.items));

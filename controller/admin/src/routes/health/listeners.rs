@@ -9,7 +9,8 @@ use kuorum_protocol::BrokerId;
 use super::Context;
 use super::finding::{Finding, Item};
 
-/// Fewer refused logins than this may be just one person's typing errors.
+/// The minimum number of refused logins that is reported. Fewer may be just one person's typing
+/// errors.
 const MIN_REFUSALS: u64 = 5;
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
@@ -49,8 +50,8 @@ fn login_problem(
     if listener.logins != Some(0) {
         return None;
     }
-    // A trust store may hold the clients' own certificates instead of their issuer's, so a missing
-    // issuer is not always a fault.
+    // A missing issuer certificate is not a fault if the same listener accepts logins without one
+    // on some broker. The trust store may contain the clients' own certificates instead.
     let works_without_issuer = |(_, other): &(BrokerId, ListenerReport)| {
         other.name == listener.name && other.lacks_issuer && other.logins > Some(0)
     };
@@ -62,7 +63,8 @@ fn login_problem(
     if refused < MIN_REFUSALS {
         return None;
     }
-    // An older broker does not say whom it refuses, so nothing shows that the broker is at fault.
+    // The listener is at fault only if another broker would accept the refused clients. A broker of
+    // an older release does not report which clients it refused, so it is never blamed.
     let refusals = (listener.recent_logins.as_ref()).map_or(&[][..], |recent| &recent.refusals);
     let is_at_fault = all.iter().any(|(_, other)| {
         other.name == listener.name && other.logins != Some(0) && would_accept(other, refusals)
@@ -80,8 +82,8 @@ fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
     let (outdated, others): (Vec<_>, Vec<_>) =
         (refusals.iter()).partition(|refusal| refusal.kind == RefusalKind::Outdated);
     let Some(recent) = &listener.recent_logins else {
-        // An older broker reports only counts. If that broker refuses a client too, it may be the
-        // same client, so one refused client proves nothing.
+        // A broker of an older release reports only how many logins it refused. If it refused any,
+        // assume that it refuses one of these clients too, and require a second client as proof.
         return clients(others.into_iter()) > usize::from(listener.refused_logins > 0);
     };
     let is_accepted = |refusal: &&LoginRefusal| {
@@ -89,7 +91,8 @@ fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
             refusal.kind == RefusalKind::Unnamed || recent.users.contains(&refusal.client);
         is_known && !recent.refusals.contains(refusal)
     };
-    // A user whose password has changed since the last login is no sign of a broken listener.
+    // One user with an outdated password or token proves nothing, because the password may have
+    // changed since that user's last login. Two such users are needed.
     others.iter().any(is_accepted) || clients(outdated.into_iter().filter(is_accepted)) > 1
 }
 
@@ -157,9 +160,10 @@ mod tests {
         }
     }
 
-    /// Builds a report from words. A single letter is a user who logged in. A refusal is written as
-    /// its kind (`!` outdated, `-` user, `?` unnamed), a letter for the client and a digit for the
-    /// reason. The word `old` drops the fields that older brokers do not report.
+    /// Builds a listener's report from the space-separated words in `text`. A single letter is a
+    /// user who logged in. A three-character word is a refused login: first the `RefusalKind` (`!`
+    /// for `Outdated`, `-` for `User`, `?` for `Unnamed`), then a letter for the client and a digit
+    /// for the reason. The word `old` omits `recent_logins`, as brokers of older releases do.
     fn listener(text: &str) -> ListenerReport {
         let mut recent = RecentLogins::default();
         for word in text.split_whitespace().filter(|word| *word != "old") {

@@ -10,7 +10,7 @@ use super::Context;
 use super::finding::{Finding, Item};
 use crate::routes::mirrors::status::{self, Status};
 
-/// Each health code, with the codes of the mirrors' problems that it counts.
+/// Maps each health code to the mirror status codes that are reported under it.
 const CODES: [(HealthCode, &[&str]); 9] = [
     (HealthCode::MirrorStopped, &[status::STOPPED]),
     (HealthCode::MirrorComparing, &[status::COMPARING]),
@@ -29,7 +29,8 @@ const CODES: [(HealthCode, &[&str]); 9] = [
     (HealthCode::MirrorOpening, &[status::NOT_OPEN]),
 ];
 
-/// Only the active controller knows the mirrors' state, and a standby is unhealthy anyway.
+/// Returns the health findings about mirrors. A standby controller returns none: only the active
+/// controller knows the mirrors' state, and a standby's own report is unhealthy anyway.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,

@@ -57,14 +57,15 @@ use finding::Finding;
 pub use gauge::HealthGauge;
 pub(super) use visibility::report_for;
 
-/// The input of a check. All checks of one request see the same image and the same reports.
+/// The input of a health check. All checks for one request see the same metadata image and the same
+/// broker reports.
 struct Context<'a> {
     admin: &'a Admin,
     image: &'a MetadataImage,
     brokers: &'a HealthReports,
 }
 
-/// The checks that send no request of their own.
+/// The health checks that need only the `Context`, and send no requests of their own.
 const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     archive::check,
     broker_links::check,

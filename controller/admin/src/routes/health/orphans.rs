@@ -12,8 +12,8 @@ use kuorum_protocol::BrokerId;
 use super::Context;
 use super::finding::{Finding, Item};
 
-/// Reports brokers whose data belongs to another controller quorum, and stray logs, which brokers
-/// no longer use but have kept on disk.
+/// Reports two kinds of orphaned data: brokers whose data belongs to another controller quorum, and
+/// stray logs (logs that a broker no longer uses but has kept on disk).
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,

@@ -1,5 +1,5 @@
-//! Reports the running brokers whose reports are missing or incomplete. No other check reports such
-//! brokers.
+//! Reports the running brokers whose health reports are missing or incomplete. The other health
+//! checks do not report a missing answer.
 
 use kuorum_controller_core::broker_client::HealthReports;
 use kuorum_metadata::health::HealthCode;
@@ -22,8 +22,9 @@ pub(super) fn finding(brokers: &HealthReports) -> Finding {
             without_groups.push(Item::broker(*id).detail("(missing: groups)"));
         }
     }
-    // A missing group report alone is only a note: findings about consumer groups are themselves
-    // only notes, and share groups in an unknown state have their own health code.
+    // If only the brokers' findings about groups are missing, report a note instead of a problem.
+    // Findings about consumer groups are only notes themselves, and share groups in an unknown
+    // state have their own health code.
     match items.is_empty() {
         true => Finding::new(HealthCode::BrokersNotInspected, without_groups).informational(),
         false => Finding::new(
@@ -43,8 +44,9 @@ mod tests {
 
     #[test]
     fn a_missing_report_is_never_healthy() {
-        // Columns: the silent brokers, the unfinished parts of broker 1's report, whether broker 1
-        // has examined its groups, and the expected numbers of problems and notes.
+        // Columns: the brokers that did not answer, the unfinished parts of broker 1's health
+        // report, whether broker 1 has examined its groups, and the expected numbers of problems
+        // and notes.
         let rows: [(&[i32], &[&str], bool, _); 4] = [
             (&[], &[], true, (0, 0)),
             (&[2], &[], true, (1, 0)),

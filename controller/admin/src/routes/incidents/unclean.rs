@@ -113,8 +113,8 @@ fn add_loss(election: &mut UncleanElection, event: &Event) {
             election.lost_records = election.lost_end_offset.map(|end| end - diverged);
         }
         EventKind::SalvageSetAside { item, .. } if !election.salvage.contains(item) => {
-            // A salvage item from a later leader epoch belongs to a clean election, not to this
-            // unclean election.
+            // `item` names a saved copy of truncated records. Skip it if its leader epoch is later
+            // than this unclean election's, because a later, clean election caused that truncation.
             let is_later = |id: ItemId| id.unclean_epoch.0 > election.leader_epoch;
             if !item.parse().is_ok_and(is_later) {
                 election.salvage.push(item.clone());

@@ -9,9 +9,9 @@ use base64::engine::general_purpose::STANDARD;
 use kuorum_admin_api::TopicRecord;
 use kuorum_protocol::PartitionIndex;
 
-/// The prefixes of the `topic` and `partition` headers of a dead letter, each with whether the
-/// partition is a binary int. In order, the prefixes belong to Spring's retry topics, Spring, Kafka
-/// Connect, share groups and the Rust client.
+/// The name prefixes of the headers that give a dead letter's original `topic` and `partition`. The
+/// flag says whether the partition is encoded as a binary int. In order, the prefixes are those of
+/// Spring's retry topics, Spring, Kafka Connect, share groups and the Rust client.
 const HEADERS: [(&str, bool); 5] = [
     ("kafka_original-", true),
     ("kafka_dlt-original-", true),

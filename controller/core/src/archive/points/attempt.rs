@@ -117,8 +117,8 @@ impl Attempt<'_> {
     }
 
     /// Returns the last archived contents of the offline partitions. Fails if a transaction may
-    /// have written to one of those partitions since, because the restore point would then have
-    /// only part of that transaction.
+    /// have written to one of those partitions after it was last archived, because the restore
+    /// point would then contain only part of that transaction.
     async fn older_partitions(
         &self,
         image: &MetadataImage,

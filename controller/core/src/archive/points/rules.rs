@@ -55,13 +55,14 @@ fn archived(image: &MetadataImage) -> impl Iterator<Item = &TopicImage> {
     topics.filter(|topic| image.topic_archive(&topic.name).enabled)
 }
 
-/// Whether a restore point may use older contents for this topic's offline partitions, instead of
-/// waiting for them.
+/// Whether a restore point may use the last archived contents of this topic's offline partitions,
+/// instead of waiting for the partitions to come online.
 fn may_be_older(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.supports_refills() && !is_internal_topic(&topic.name)
 }
 
-/// Returns the offline partitions that a point does not wait for, each with its topic's name.
+/// Returns the offline partitions that a restore point does not wait for, each with its topic's
+/// name.
 pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
     let mut offline = BTreeMap::new();
     for topic in archived(image).filter(|topic| may_be_older(image, topic)) {
@@ -74,8 +75,9 @@ pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
     offline
 }
 
-/// Returns the contents of the `offline` partitions in the `newest` point. For a partition that is
-/// in no point yet, as after its topic's restore, the contents are its archived chunks.
+/// Returns the contents of the `offline` partitions in the `newest` restore point. If that point
+/// lacks a partition, as it does just after the topic was restored, the partition's archived chunks
+/// are used instead.
 pub fn last_contents(
     image: &MetadataImage,
     offline: &BTreeMap<Key, String>,
@@ -108,8 +110,8 @@ pub fn last_contents(
     offline.keys().map(contents).collect()
 }
 
-/// Returns the brokers that take part in a point, and the partitions that each broker must upload.
-/// Fails if a partition that the point must wait for is offline.
+/// Returns the brokers that take part in a restore point, and the partitions that each broker must
+/// upload. Fails if a partition that the restore point must wait for is offline.
 pub fn wanted(
     image: &MetadataImage,
     previous: &Tails,

@@ -118,8 +118,8 @@ async fn renewals_cover_a_stalled_leader_only_for_a_while() {
     assert!(!members.controllers[&stalled].may_decide());
 }
 
-/// Makes syncs take 3 s on the active controller and on `slow_followers` others. Returns whether
-/// the active controller stays active and commits.
+/// Makes each disk sync take 3 s on the active controller and on `slow_followers` of its followers.
+/// Returns whether the active controller stays active and still commits.
 fn outlasts_slow_syncs(slow_followers: usize) -> bool {
     const BEGINS: Duration = Duration::from_secs(30);
     let mut runtime = tokio::runtime::Builder::new_current_thread();

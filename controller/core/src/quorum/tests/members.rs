@@ -55,7 +55,7 @@ struct Inner {
     old: BTreeSet<ControllerId>,
     /// Members that answer only the question who they are.
     stalled: BTreeSet<ControllerId>,
-    /// How many more identity requests are lost, by sender and recipient.
+    /// How many more identity requests to drop, for each pair of sender and recipient.
     lost_probes: BTreeMap<(ControllerId, ControllerId), u32>,
     /// Cuts off the next leader that sends a membership with these voters, before it is delivered.
     interrupts_membership: Option<Vec<BTreeSet<ControllerId>>>,
@@ -91,7 +91,7 @@ impl Network {
         self.inner.lock().stalled.insert(id);
     }
 
-    /// Loses the next `count` identity requests on this link.
+    /// Drops the next `count` identity requests that `from` sends to `to`.
     pub(super) fn lose_probes(&self, from: ControllerId, to: ControllerId, count: u32) {
         self.inner.lock().lost_probes.insert((from, to), count);
     }

@@ -177,8 +177,8 @@ async fn an_older_copy_and_a_lagging_member_do_not_outvote_the_longest_log() {
     }
 }
 
-/// Two members start on older copies of their disks and commit entries. The third has the newest
-/// copy, and starts last.
+/// Two controllers start on older copies of their disks and commit new entries. The third
+/// controller has the newest copy, and starts last.
 #[tokio::test(start_paused = true)]
 async fn a_newer_copy_never_joins_its_history_to_the_majoritys() {
     let mut stopped = 0;

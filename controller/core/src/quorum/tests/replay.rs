@@ -57,7 +57,8 @@ async fn a_long_range_is_read_in_parts() {
     }
 }
 
-/// An activation followed by new topics, `interval_ms` apart. Each entry causes one event.
+/// Returns log entries: a controller's activation, followed by topic creations that are
+/// `interval_ms` apart. Each entry adds one event to the event history.
 fn topics(count: u64, interval_ms: i64) -> impl Iterator<Item = Entry> {
     let topics = (1..count).map(move |index| {
         let mut entry = topic(index);
@@ -110,7 +111,8 @@ async fn a_feed_yields_while_a_fast_reader_catches_up() {
     let members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
     let quorum = members.quorum(members.active(&[1, 2, 3]).await);
     let from = quorum.published().applied_end();
-    // Each of these entries fills one of the feed's chunks.
+    // Each of these entries is large enough to fill one chunk of the metadata stream that brokers
+    // read.
     for _ in 0..3 {
         let record = MetadataRecord::FeatureLevel {
             name: "x".to_owned(),
