@@ -7,8 +7,9 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::cluster::LocalCluster;
 
-/// Returns the command that runs `cells`, on Kuorum alone unless a later argument says otherwise.
-/// The command's clusters are kept in the directory of the file `results`.
+/// Returns the command that runs the benchmark configurations named in `cells`. The command
+/// measures only Kuorum unless the caller adds `--clusters`, and keeps its clusters in the
+/// directory that contains the file `results`.
 pub fn command(cells: &str, results: &Path, port_base: u16) -> Result<Command> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peer/comparison.py");
     let mut command = Command::new(script);
@@ -20,7 +21,8 @@ pub fn command(cells: &str, results: &Path, port_base: u16) -> Result<Command> {
     Ok(command)
 }
 
-/// Lets `command` print its tables. Returns whether all trials succeeded within their limits.
+/// Runs `command`, which prints its own tables. Returns whether all trials succeeded within their
+/// limits.
 pub fn run(command: &mut Command) -> Result<bool> {
     let status = command.status().context("cannot run peer/comparison.py")?;
     println!();

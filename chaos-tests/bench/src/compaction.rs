@@ -133,8 +133,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         &format!("at most twice {quiet_p50:.1} ms, without compaction"),
         busy_p50 <= 2.0 * quiet_p50,
     );
-    // The cleaner runs for at least 40 % of each second, so throttling the cleaner cannot protect
-    // the slowest writes.
+    // The log cleaner runs for at least 40 % of each second even when throttled, so throttling it
+    // cannot improve the 99th percentile.
     let [quiet_p99, busy_p99] = millis(99);
     table.row(
         "… 99 %",
@@ -164,7 +164,7 @@ async fn write_updates(bootstrap: &str, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Times writes to the other topic until `ended` returns true.
+/// Times writes to the topic `BESIDE`, which is not being compacted, until `ended` returns true.
 async fn latencies(
     bootstrap: &str,
     mut ended: impl AsyncFnMut(Duration) -> Result<bool>,

@@ -91,8 +91,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         Some(1.5),
         |node| node.transaction_seconds,
     );
-    // Resident memory has no limit here, because most of it is the program's file, of which each
-    // kernel maps a different share.
+    // Resident memory has no pass limit, because most of it is the mapped executable, and kernels
+    // differ in how much of that file they map.
     row("resident memory when idle", "MB", None, |node| {
         node.idle.resident_megabytes
     });

@@ -47,7 +47,7 @@ pub enum Damaged {
 }
 
 impl Damage {
-    /// Every kind that can be applied to a real file.
+    /// Every kind of damage that can be applied to a file on a real disk.
     pub const ALL: [Self; 4] = [Self::Flipped, Self::Cut, Self::Deleted, Self::Older];
 
     /// The word for it in the name of a case.

@@ -164,12 +164,13 @@ pub enum Event {
         producer: Arc<str>,
         key: String,
         id: u64,
-        /// Whether it was a tombstone.
+        /// Whether the written record was a tombstone.
         deletes: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
-    /// The compacted topic's keys and ids at the end of the run, in log order. A tombstone has no id.
+    /// The key and id of each record in the compacted topic at the end of the run, in log order. A
+    /// tombstone has no id.
     Table { rows: Vec<(String, Option<u64>)> },
 }
 
@@ -209,12 +210,12 @@ pub enum ShareStep {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Booking {
-    /// A producer began the transfer `id`. The matching `Booked` event is recorded only by the
-    /// final read.
+    /// A producer began the transaction of the transfer `id`. The matching `Booked` event is
+    /// recorded only when the topic is read at the end of the run.
     Began { producer: Arc<str>, id: u64 },
     /// An error made a producer give up its transaction.
     ForcedAbort { producer: Arc<str>, error: String },
-    /// An additional `read_committed` consumer received one side of a transfer.
+    /// An additional `read_committed` consumer received the debit or the credit of a transfer.
     Audited {
         reader: Arc<str>,
         partition: i32,

@@ -29,14 +29,16 @@ pub enum Mutation {
     /// leader dropped.
     NewLeaderReportsGaps,
     /// Only a producer's last five batches are recognized as duplicates, although the producer may
-    /// retry other batches that an earlier leader had.
+    /// also retry older batches that it sent to an earlier leader.
     EarlierLeadersBatchesForgotten,
-    /// A write aborts its transaction if a transaction marker or an election interrupted the
-    /// write's verification.
+    /// A write fails with an error that aborts its transaction, if a transaction marker or an
+    /// election interrupted the write's verification with the coordinator.
     InterruptedVerificationAborts,
-    /// A partition that the coordinator does not know yet aborts the transaction that adds it.
+    /// Adding a partition to a transaction aborts the transaction if the coordinator does not know
+    /// the partition yet.
     UnknownPartitionAborts,
-    /// A deposed transaction coordinator gives final responses from its outdated state.
+    /// A replaced transaction coordinator answers from its outdated state, with responses that
+    /// clients do not retry.
     CoordinatorUnconfirmed,
     /// A follower may join the ISR before it has reached the start of the leader's epoch.
     JoinBeforeEpochStart,
@@ -90,62 +92,68 @@ pub enum Mutation {
     LeavingKeepsLeading,
     /// A leader acknowledges `acks=1` writes although it may have been fenced.
     LapsedSessionAcknowledges,
-    /// A planned change elects a successor that lacks records that were acknowledged with `acks=1`.
+    /// A planned change of leader elects a replica that lacks records acknowledged with `acks=1`.
     HandoverIgnoresBacklog,
     /// A planned change of leader waits only for the records that the current leader acknowledged,
     /// not for the records that an earlier leader acknowledged.
     HandoverIgnoresEarlierLeaders,
-    /// A leader stops holding `acks=1` writes before it has applied the election.
+    /// During a planned change of leader, the old leader stops delaying `acks=1` writes before it
+    /// has applied the election to its metadata.
     HoldEndsBeforeMetadata,
     /// A damaged, full or unreachable leader hands nothing over.
     ImpairedKeepsLeading,
     /// A leader that no follower keeps up with shrinks the ISR to itself.
     StalledLeaderShrinks,
-    /// A follower joins the ISR because the high watermark stands still, although the follower
-    /// receives no records.
+    /// A follower that receives no records joins the ISR, merely because the high watermark is not
+    /// advancing.
     StuckFollowerJoins,
     /// A leader gives up leadership although its lagging followers are making progress.
     SlowFollowersDepose,
-    /// A leader gives up leadership although its followers receive as much from it as their links
-    /// carry.
+    /// A leader gives up leadership although its followers lag only because their network links are
+    /// saturated.
     SaturationDeposes,
-    /// A hung disk goes offline although no other replica syncs in time.
+    /// A hung disk is taken offline although no other replica's disk syncs in time either.
     HungDiskAlwaysYields,
-    /// A follower on a hung disk that stays online keeps its place in the ISR.
+    /// A follower keeps its place in the ISR while its disk is hung but still online.
     HungFollowerStays,
-    /// The quorum's leader loses its lease for slow syncs although the other voters' syncs are slow
-    /// too.
+    /// The controller quorum's leader loses its lease because its disk syncs are slow, although the
+    /// other voters' syncs are slow too.
     SlowQuorumDeposes,
     /// An unreadable block takes its log directory offline.
     BadBlockFailsDirectory,
-    /// A disk operation that lacks descriptors, memory or space is not repeated.
+    /// A disk operation that fails for lack of file descriptors, memory or space is not retried.
     ShortageFailsDirectory,
-    /// A replica copy that could be abandoned waits on a full disk instead, and keeps the space
-    /// that it has taken.
+    /// When the disk is full, a replica that is still being copied waits and keeps its space,
+    /// although the copy could be abandoned.
     CopiesWaitForSpace,
-    /// The only copy of a range is given up after its first failed read.
+    /// A replica discards the only copy of a range of records after a single failed read.
     UnreadableIsGivenUpAtOnce,
-    /// A segment whose unreadable range is given up loses its old file.
+    /// When a segment's unreadable range is discarded, the original segment file is not kept.
     UnreadableFileIsDropped,
     /// The filler that stands in for an unreadable block's data is written over that block.
     FailedReadsAreWrittenBack,
-    /// A download that cannot be moved into its log takes the log directory offline.
+    /// A log directory goes offline when restored records, downloaded from the archive, cannot be
+    /// moved into their log.
     RefillFailsLog,
     /// Each refill (a download of restored records) starts as if the other refills needed no space.
     RefillsFillDisk,
-    /// A follower fetches across tombstones and markers that its leader has removed.
+    /// A follower keeps fetching past offsets at which its leader has already removed tombstones
+    /// and transaction markers.
     FollowerSkipsPurges,
     /// A restarted follower takes equal leader epochs as proof of equal records.
     EpochsProveHistory,
     /// A restarted controller takes equal log ids as proof of equal entries.
     TermsProveHistory,
-    /// A broker deletes and compacts without confirming that its metadata is current.
+    /// A broker applies retention and compaction without confirming that its metadata is current.
     MetadataUnconfirmed,
-    /// A broker expires data by a confirmed time at once, however far that time has jumped ahead.
+    /// A broker expires data as soon as other clocks confirm the time, however far that time has
+    /// jumped ahead.
     ClockJumpExpiresAtOnce,
-    /// A starting broker ignores the earlier clocks of controllers and other brokers.
+    /// A starting broker trusts its own clock, even if the clocks of controllers and other brokers
+    /// show an earlier time.
     RestartTrustsOwnClock,
-    /// A reassignment leaves one replica without first checking that replica for damage.
+    /// A reassignment reduces a partition to one replica without first checking that replica for
+    /// damage.
     LastReplicaUnchecked,
     /// Brokers keep no reserve on their disks, and write until a write fails.
     DisksFillUp,
@@ -172,16 +180,19 @@ pub enum Mutation {
     DelayedHeartbeatUnfences,
     /// A new controller ignores what it heard from the brokers as a standby.
     NewControllerWaitsLong,
-    /// After its own stall, a controller gives brokers only the rest of their sessions.
+    /// After a controller has stalled, it gives brokers only the remainder of their sessions to
+    /// send a heartbeat.
     StallGrantsNoSession,
-    /// Metadata lists no broker while all are fenced.
+    /// The Metadata response lists no broker while all brokers are fenced.
     MetadataListsNoBroker,
-    /// Metadata reports no leader for a partition whose leader has just become unreachable.
+    /// The Metadata response reports no leader for a partition whose leader has just become
+    /// unreachable.
     MetadataHidesLostLeader,
-    /// A producer that waits for a group coordinator is not disconnected again after it reconnects.
+    /// A producer that waits for a group coordinator is disconnected only once to make it look the
+    /// coordinator up, and not again after it reconnects.
     OffsetSendersAreWokenOnce,
-    /// A KIP-848 member's report revokes partitions that it omits, even if the member is about to
-    /// take them.
+    /// When a KIP-848 member's heartbeat omits a partition from those it owns, the coordinator
+    /// treats the partition as revoked, even if the member is about to take it.
     StaleReportsRevoke,
     /// Votes and appends time out before a slow disk can complete them.
     RaftRequestsTimeOutEarly,
@@ -206,8 +217,8 @@ pub enum Mutation {
     BalancerMovesLeaderless,
     /// What an unclean election makes a replica cut off is gone.
     CutWithoutSalvage,
-    /// A deposed leader truncates the records that it acknowledged with `acks=1`, and does not
-    /// salvage them.
+    /// A replaced leader truncates the records that it acknowledged with `acks=1`, without saving a
+    /// copy for the operator to replay.
     AcknowledgedAloneNotSalvaged,
     /// A replica that leaves with a move is deleted, whatever it alone may have.
     DeletedWithoutSalvage,
@@ -228,9 +239,11 @@ pub enum Mutation {
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
     /// (before KIP-858).
     WipedCountsAsIntact,
-    /// A sole replica is assigned to the empty directory on which its broker started by mistake.
+    /// A partition's only replica is reassigned to an empty log directory on which its broker
+    /// started by mistake.
     AbsentDirectoryIsForgotten,
-    /// A sole replica leads whenever its broker returns with other directories and an intact log.
+    /// A partition's only replica becomes leader whenever its missing log directory returns, even
+    /// if the log there may have lost records.
     AnyReturnedDirectoryLeads,
     /// A cut that takes no record leaves the epochs that begin where it cuts (KAFKA-10706).
     EmptyEpochsStay,
@@ -421,7 +434,7 @@ pub enum Mutation {
     ShareForgetsHolders,
     /// A held record gives up its key when it is removed from the log.
     ShareRemovalFreesKey,
-    /// Retention runs before the leader knows which records await their dead letters.
+    /// Retention runs before the leader knows which records must still be dead-lettered.
     ShareRetentionIgnoresStoredState,
     /// A share-partition reads on, however many records are unfinished.
     ShareWindowUnbounded,

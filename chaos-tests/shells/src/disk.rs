@@ -6,7 +6,7 @@ use kuorum_protocol::Timestamp;
 use kuorum_storage::journal::JOURNAL;
 use kuorum_storage::{Dir, DirFile, Entry, SimDir, Space};
 
-/// What `link` fails with on a file system without hard links.
+/// The error number that `link` returns on a file system without hard links.
 const EPERM: i32 = 1;
 
 /// Which syncs a disk reports as done without doing them.

@@ -16,9 +16,11 @@ use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 use turmoil::net::TcpStream;
 
-/// The largest response, in bytes, that passes [`Firewall::limit_responses`] at once.
+/// Under [`Firewall::limit_responses`], a single read of more than this many bytes stalls the
+/// connection permanently.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 1_400;
-/// The connections of a limited link take turns, each with at most this many bytes per turn.
+/// Connections that share a bandwidth-limited link take turns. Each reads at most this many bytes
+/// per turn.
 const BYTES_PER_TURN: usize = 4_096;
 
 /// Matches the connections that `from` opens to `to`. `None` matches every port.
@@ -38,7 +40,7 @@ struct State {
     rules: Vec<Rule>,
     /// The `host:port` whose large responses are dropped.
     limited: Option<String>,
-    /// The limited links, by sender and receiver.
+    /// The links whose bandwidth is limited, by sending and receiving host.
     links: BTreeMap<(String, String), LimitedLink>,
     stalled: Vec<Waker>,
 }
@@ -68,8 +70,8 @@ impl Firewall {
         state.stalled.drain(..).for_each(Waker::wake);
     }
 
-    /// Stalls each connection to `host:port` for good at its first large response, as a link with too
-    /// small an MTU does.
+    /// Permanently stalls each connection to `server` (`host:port`) at its first large response, as
+    /// a link with too small an MTU does.
     pub(crate) fn limit_responses(&self, server: Option<String>) {
         self.0.lock().limited = server;
     }
@@ -156,7 +158,7 @@ pub(crate) struct Filtered {
     /// Taken only by `drop`.
     stream: Option<TcpStream>,
     has_lost_data: bool,
-    /// On a limited link, when this connection may read again.
+    /// If the link's bandwidth is limited, the timer after which this connection may read again.
     next_turn: Option<Pin<Box<Sleep>>>,
 }
 

@@ -41,8 +41,8 @@ pub(crate) struct SimNetwork {
     host: String,
     resolver: Resolver,
     connect_timeout: Duration,
-    /// Whether turmoil's partitions cut links, in which case a refused connection does not show
-    /// that a process is gone.
+    /// Whether the test cuts links with turmoil's network partitions. A cut link also refuses
+    /// connections, so a refusal then does not prove that a process is gone.
     has_partitions: bool,
 }
 

@@ -52,7 +52,8 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 struct Process {
     /// When the process started, which is the zero of its monotonic clock.
     started: Duration,
-    /// `None` until the process has heard from a controller.
+    /// The clock by which the process expires data. `None` until the process has heard from a
+    /// controller.
     expiry: Option<ExpiryClock>,
 }
 
@@ -88,8 +89,8 @@ impl World {
 
     fn play(&mut self) -> Result<(), Violation> {
         for _ in 0..EPISODES {
-            // Wait long enough that no broker still expires data by a time from the previous
-            // episode.
+            // Correct the clocks, and wait until no broker still expires data by a wrong time from
+            // the previous loop iteration.
             self.settle(0)?;
             for _ in 0..self.random.below(ROUNDS_OF_DELAY) {
                 if self.random.below(4) == 0 {
@@ -104,13 +105,13 @@ impl World {
         self.settle(10 * DAY_MS)
     }
 
-    /// Sets all clocks, and checks that the brokers adopt the new time although they restart in
-    /// turn.
+    /// Sets all clocks to `ahead_ms` past the true time, and checks that the brokers adopt the new
+    /// time although they restart in turn.
     fn settle(&mut self, ahead_ms: i64) -> Result<(), Violation> {
         self.machines.fill(ahead_ms);
         self.note(&format!("all clocks are {ahead_ms} ms ahead"));
-        // Allow for two delays: a broker first finishes a delay that is already under way, and then
-        // waits out the delay for the new time.
+        // Allow twice `JUMP_DELAY`, the time a broker waits before it trusts a clock jump: once for
+        // an earlier jump, and once for this one.
         for _ in 0..=2 * ROUNDS_OF_DELAY + 1 {
             self.round(false);
             self.check("nothing-expires-early", |ahead| ahead <= ahead_ms)?;
@@ -129,8 +130,8 @@ impl World {
         self.note(&format!("the clocks are {:?} ms ahead", self.machines));
     }
 
-    /// Lets every broker compare the clocks. One broker may restart first, while the other brokers
-    /// keep running.
+    /// Lets every broker compare its clock with the other nodes' clocks. One broker may restart
+    /// first, while the other brokers keep running.
     fn round(&mut self, has_outages: bool) {
         self.elapsed += ROUND;
         let restarts = self.random.below(4 * BROKERS);
@@ -173,7 +174,8 @@ impl World {
         self.brokers[broker] = process;
     }
 
-    /// Checks by how many milliseconds each broker's time for expiry is ahead of the true time.
+    /// Checks the predicate `holds` for each broker. Its argument is how many milliseconds the
+    /// broker's clock for expiring data is ahead of the true time.
     fn check(&self, checker: &'static str, holds: impl Fn(i64) -> bool) -> Result<(), Violation> {
         for (broker, process) in self.brokers.iter().enumerate() {
             let ahead = |expiry: ExpiryClock| expiry.origin().0 - process.origin(0).0;
@@ -195,7 +197,8 @@ impl World {
 }
 
 impl Process {
-    /// Returns how this process sees a clock that is `ahead_ms` ahead of the true time.
+    /// Returns what a wall clock that is `ahead_ms` ahead of the true time showed when this process
+    /// started.
     fn origin(&self, ahead_ms: i64) -> WallOrigin {
         WallOrigin(self.started.as_millis() as i64 + ahead_ms)
     }

@@ -1,6 +1,7 @@
-//! The soak's applications. Each stock client runs the same ones in a process of its own
-//! (`conformance/python/soak.py`), and a worker of the ordered queue. The Rust client writes with
-//! `acks=1`. What the clients tell them goes into the history, and so does a final read of each topic.
+//! The applications of the soak test. Each stock (third-party) Kafka client runs the same
+//! applications in a process of its own (see `conformance/python/soak.py`), and also runs a worker
+//! of the ordered share group. The Rust client writes with `acks=1`. The history records every
+//! result that a client reports, and a final read of each topic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,7 @@ mod family;
 mod final_reads;
 mod reports;
 
-/// What `conformance/install.sh` must have installed.
+/// The clients and programs that `conformance/install.sh` must have installed for the soak test.
 pub const CLIENTS: &[&str] = &[
     "librdkafka",
     "java",
@@ -32,27 +33,30 @@ pub const CLIENTS: &[&str] = &[
     stock::FRANZ_GO_SHARE,
 ];
 
-/// Written idempotently, and read by the bookkeepers and the KIP-848 group.
+/// The topic that idempotent producers write, and that the bookkeepers (read-process-write loops)
+/// and the KIP-848 consumer group read.
 const ORDERS: &str = "orders";
-/// Written by the same producers, read by the classic group, and tiered.
+/// The tiered topic. The producers of `ORDERS` write it too, and the classic consumer group reads
+/// it.
 const EVENTS: &str = "events";
-/// The transfers' debits and credits.
+/// The topic to which each transfer writes a debit and a credit in one transaction.
 const ACCOUNTS: &str = "accounts";
-/// The bookkeepers' output.
+/// The output topic of the bookkeepers, which are transactional read-process-write loops.
 const LEDGER: &str = "ledger";
 const TABLE: &str = "table";
 
 const BOOKKEEPERS: &str = "soak-bookkeeper";
-/// The groups whose members come and go, each with its topic.
+/// The consumer groups whose members keep leaving and rejoining, each with the topic that it reads.
 const GROUPS: [(&str, &str); 2] = [
     ("soak-classic-group", EVENTS),
     ("soak-consumer-group", ORDERS),
 ];
 
-/// Enough for each of a group's three members to get one.
+/// The partitions per topic: enough for each of a consumer group's three members to get a
+/// partition.
 const PARTITIONS: i32 = 3;
 const MAX_ACCOUNT_PARTITIONS: i32 = 8;
-/// Records a second.
+/// The number of records written per second to the share group's topic.
 const QUEUE_RATE: u64 = 5;
 const QUEUE_KEYS: u64 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -102,10 +106,12 @@ impl Applications {
         Ok(applications)
     }
 
-    /// The successes of each application so far. Each count keeps rising on a sound cluster.
+    /// Returns each application's number of successes so far. On a healthy cluster, every count
+    /// keeps rising.
     ///
     /// # Errors
-    /// If one has died, or has met a fatal error that is not a listed exception.
+    /// If an application has died, or has met a fatal error that the `exceptions` module does not
+    /// list.
     pub fn progress(&self) -> Result<BTreeMap<String, u64>> {
         let mut progress = BTreeMap::from([("rust clicks".to_owned(), self.clicks.progress())]);
         for family in &self.families {
@@ -118,7 +124,8 @@ impl Applications {
         Ok(progress)
     }
 
-    /// The failed writes so far, and the transactions that an error aborted. New ones are appended.
+    /// Describes the failed writes so far, and the transactions that an error aborted. A later call
+    /// returns the same list, with any new failures at its end.
     #[must_use]
     pub fn forced_aborts(&self) -> Vec<String> {
         self.history.look(|entries| {
@@ -157,7 +164,8 @@ impl Applications {
         ]
     }
 
-    /// Adds a partition to the transfers' topic, unless that has reached its limit.
+    /// Adds a partition to the `ACCOUNTS` topic, unless the topic already has
+    /// `MAX_ACCOUNT_PARTITIONS`.
     ///
     /// # Errors
     /// If the controllers refuse.
@@ -172,13 +180,14 @@ impl Applications {
     }
 
     /// Stops the writers, lets the readers catch up, and reads the topics that [`Lab::finish`] does
-    /// not. The cluster must be healed.
+    /// not read. All faults must have ended before this call.
     ///
     /// # Errors
     /// If an application has failed or does not catch up, or a topic cannot be read.
     pub async fn finish(self, lab: &Lab) -> Result<()> {
         let drained = self.drain(lab).await;
-        // Even after a failure, so that the checkers can tell whether records were harmed.
+        // Read the topics even if `drain` failed, so that the checkers can tell whether records
+        // were harmed.
         let read = final_reads::read_topics(lab).await;
         drained.and(read)?;
         final_reads::wait_for_tiering(lab).await
@@ -233,7 +242,8 @@ async fn create_topics(lab: &Lab) -> Result<()> {
         lab.admin.create_topic(topic, PARTITIONS, &common).await?;
         lab.compare_replicas(topic, most);
     }
-    // Replicas compact independently, so their bytes cannot be compared.
+    // Do not call `compare_replicas` for the compacted topic. Its replicas compact independently,
+    // so their bytes may differ.
     lab.admin
         .create_topic(TABLE, PARTITIONS, &compacted)
         .await?;
@@ -263,8 +273,8 @@ fn create_user(lab: &Lab) -> Result<Login> {
     Ok(login)
 }
 
-/// Repeats `attempt` until it succeeds, or returns its last error after [`SETTLE`]. It polls far
-/// less often than [`Lab::until`], which would take CPU time from a busy cluster.
+/// Repeats `attempt` until it succeeds, or returns its last error after [`SETTLE`]. This function
+/// polls far less often than [`Lab::until`], whose polling would take CPU time from a busy cluster.
 async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + SETTLE;
     loop {

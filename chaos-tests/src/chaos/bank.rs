@@ -1,6 +1,9 @@
-//! The worker of `docs/ordering.md`, as printed and in Java, and the database that it books into.
+//! Runs the share-group worker that `docs/ordering.md` shows, its Java equivalent, and the database
+//! in which both workers book records.
 //!
-//! The database applies the guard of `docs/queues.md`, and makes handlers crash, hang or wait.
+//! As `docs/queues.md` advises, the database ignores a record unless its offset is above the last
+//! offset booked for its key. The database can also make the workers' record handlers crash, hang
+//! or wait.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,28 +24,29 @@ use super::lab::Lab;
 use super::stock;
 
 const PAGE: &str = include_str!("../../../docs/ordering.md");
-/// The amount that crashes every handler.
+/// A record with this amount crashes every worker that handles it.
 pub(super) const POISON: i64 = -1;
 
 /// What the database has booked, and how it behaves.
 #[derive(Debug, Default)]
 pub(super) struct Books {
-    /// The offsets and amounts of each key, as they passed the guard.
+    /// For each key, the offset and amount of each record that the database accepted, in order of
+    /// acceptance.
     pub booked: BTreeMap<String, Vec<(i64, i64)>>,
     pub is_away: bool,
-    /// How long each call takes.
+    /// How long each call from a worker to the database takes.
     pub delay: Duration,
-    /// How many of the next calls never return.
+    /// How many of the next calls to the database never return.
     pub hangs: usize,
 }
 
-/// The database and the workers. They end when this is dropped.
+/// The running database and workers, which all stop when this value is dropped.
 pub(super) struct Bank {
     pub books: Arc<Mutex<Books>>,
     _tasks: JoinSet<Result<()>>,
 }
 
-/// Returns the first code block of the page in `language`.
+/// Returns the first code block in `docs/ordering.md` that is marked as `language`.
 pub(super) fn printed(language: &str) -> Result<&'static str> {
     let block = PAGE
         .split_once(&format!("```{language}\n"))

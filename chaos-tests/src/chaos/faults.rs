@@ -1,8 +1,10 @@
-//! Faults of processes, hosts, disks and clocks. The history records when each begins and ends.
+//! Injects faults into processes, hosts, disks and clocks. The history records when each fault
+//! begins and ends.
 //!
-//! Processes are controlled through the cluster script and hosts through [`Network`]. Disk and
-//! clock faults are files that the chaos build reads, except that a full disk is really full.
-//! Other programs would ignore these files, so such a fault is an error on them.
+//! Processes are controlled through the cluster script, and hosts through [`Network`]. Disk and
+//! clock faults are written to control files, except that a full disk is really filled. Only the
+//! chaos build (the servers compiled with test features) reads the control files, so requesting a
+//! disk or clock fault from another build is an error.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -95,10 +97,12 @@ fn blocking<R>(act: impl FnOnce() -> R) -> R {
 }
 
 impl Faults {
-    /// Over this cluster, which has just come up; `network` if its nodes are hosts.
+    /// Creates the fault injector for a newly started cluster. Pass `network` if each node has its
+    /// own host.
     #[must_use]
     pub fn new(cluster: LocalCluster, network: Option<Network>, history: History) -> Self {
-        // Each process was given an empty directory, in which only the chaos build creates files.
+        // Each process starts with an empty `chaos` directory. Only servers built with the test
+        // features create files there.
         let is_chaos_build = every_process().into_iter().all(|process| {
             fs::read_dir(cluster.homes(process)[0].join("chaos"))
                 .is_ok_and(|mut entries| entries.next().is_some())
@@ -111,16 +115,17 @@ impl Faults {
         }
     }
 
-    /// Whether the nodes have the test features. The harness may come from another build.
+    /// Whether the nodes were built with the test features that simulate faults. The test harness
+    /// itself may have been built differently.
     #[must_use]
     pub fn is_chaos_build(&self) -> bool {
         self.is_chaos_build
     }
 
-    /// Guards whatever only the test features can do to a node.
+    /// Checks that the nodes can simulate power cuts, disk faults, clock jumps and removed rules.
     ///
     /// # Errors
-    /// If the nodes lack them.
+    /// If the nodes were built without the test features.
     pub fn require_chaos_build(&self) -> Result<()> {
         ensure!(
             self.is_chaos_build,
@@ -248,25 +253,27 @@ impl Faults {
         self.hosts()?.mend(from, to)
     }
 
-    /// Starts or stops dropping what a host sends to the clients, whose requests still arrive.
+    /// Starts or stops dropping the packets that `host` sends to the clients. The clients' requests
+    /// still arrive.
     ///
     /// # Errors
-    /// When the nodes are not hosts.
+    /// If the nodes do not have their own hosts.
     pub fn lose_responses(&self, host: i32, lose: bool) -> Result<()> {
         self.note("cut", &format!("{host} → clients"), lose);
         let network = self.hosts()?;
         if lose {
             return network.cut(host, CLIENTS_HOST);
         }
-        // Otherwise TCP would only deliver the responses late.
+        // Reset the connections first. Otherwise TCP would retransmit the dropped responses, which
+        // would then be late instead of lost.
         network.reset_client_connections(host)?;
         network.mend(host, CLIENTS_HOST)
     }
 
-    /// Limits the bits a second that a host sends from `port`. `None` lifts the limit.
+    /// Limits what `host` sends from `port` to `limit` bits per second. `None` lifts the limit.
     ///
     /// # Errors
-    /// When the nodes are not hosts.
+    /// If the nodes do not have their own hosts.
     pub fn limit_bandwidth(&self, host: i32, port: u16, limit: Option<u64>) -> Result<()> {
         self.note("limited", &format!("{host}:{port}"), limit.is_some());
         match limit {
@@ -461,11 +468,11 @@ impl Faults {
         Ok(all)
     }
 
-    /// From now on the disk of a process fails as these lines say
-    /// (`broker/storage/src/disk/chaos_dir.rs`); with none it is well again.
+    /// Makes the disk of `process` fail as `lines` describe, in the format of
+    /// `broker/storage/src/disk/chaos_dir.rs`. An empty string ends the faults.
     ///
     /// # Errors
-    /// When the file cannot be written, or the programs would not read it.
+    /// If the control file cannot be written, or the nodes were built without the test features.
     pub fn disk(&self, process: Process, lines: &str) -> Result<()> {
         self.require_chaos_build()?;
         let name = format!("disk: {}", lines.trim());
@@ -493,7 +500,7 @@ impl Faults {
         self.disk(process, &lines)
     }
 
-    /// From now on the wall clock of a process is off by so much.
+    /// Shifts the wall clock of `process` by `millis` from the true time.
     ///
     /// # Errors
     /// As [`Self::disk`].
@@ -535,7 +542,8 @@ fn forget_unsynced(_: &Path, _: u64) -> Result<PowerCut> {
 mod tests {
     use super::*;
 
-    /// Returns the fault injector of a cluster in which only `writers` run the chaos build.
+    /// Returns the fault injector of a cluster in which only the processes in `writers` appear to
+    /// be built with the test features.
     fn faults_with(directory: &Path, writers: &[Process]) -> Faults {
         let cluster = LocalCluster::at(directory, 1, directory);
         for process in every_process() {
@@ -548,7 +556,8 @@ mod tests {
         Faults::new(cluster, None, History::default())
     }
 
-    /// Otherwise a power cut on shipped programs would succeed without undoing any write.
+    /// Without the refusal, a simulated power cut on release binaries would report success but undo
+    /// no write.
     #[test]
     fn simulated_faults_are_refused_unless_every_node_has_the_test_features() {
         let broker = Process::Broker(1);

@@ -13,7 +13,7 @@ const BRIDGE: &str = "kuorum-chaos";
 const NOBODY: &str = "02:00:00:00:00:99";
 /// The host of the clients.
 pub const CLIENTS: &str = "10.77.0.254";
-/// The number of that host.
+/// The number of the host on which the clients run.
 pub const CLIENTS_HOST: i32 = 254;
 
 /// One for each node, and one for a broker that a scenario may add.
@@ -92,7 +92,8 @@ impl Network {
         ip(&format!("-n {name} neigh del {address} dev eth0"))
     }
 
-    /// Limits what a host sends from `port`, with a queue of about a second. Needs `tc`.
+    /// Limits the rate at which `host` sends from `port`. About one second of excess traffic is
+    /// queued. Needs the `tc` program.
     ///
     /// # Errors
     /// If `tc` fails.
@@ -123,7 +124,8 @@ impl Network {
         ip(&format!("netns exec {} tc {words}", self.namespace(host)))
     }
 
-    /// Aborts a host's connections with the clients, which discards what it has not delivered.
+    /// Aborts the TCP connections between `host` and the clients, which discards the data that the
+    /// host has not delivered yet.
     ///
     /// # Errors
     /// If `ss` fails.

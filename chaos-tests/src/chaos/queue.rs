@@ -1,4 +1,5 @@
-//! The ordered share group that [`super::share_worker`]s drain, and its dead letters.
+//! Sets up the ordered share group that the workers of [`super::share_worker`] consume from, and
+//! reads the group's dead-letter topic.
 
 use anyhow::Result;
 use kuorum_admin_api::GroupDetail;
@@ -10,7 +11,8 @@ use kuorum_checks::history::{Event, History, ShareStep};
 pub(super) const TOPIC: &str = "payments";
 const LETTERS: &str = "dlq.payments";
 pub(super) const GROUP: &str = "workers";
-/// Fewer than there are workers, so that different clients share a partition.
+/// The topic has fewer partitions than workers, so that different client libraries share a
+/// partition.
 pub(super) const PARTITIONS: i32 = 2;
 
 /// Creates the topic for dead letters, and configures the group.
@@ -40,8 +42,9 @@ pub(super) async fn is_drained(lab: &Lab) -> Result<bool> {
     Ok(drained.count() == PARTITIONS as usize)
 }
 
-/// The letters are read into a separate history, because the log's checkers expect a producer for
-/// each record, and no duplicates.
+/// Records the dead letters in the run's history. The dead-letter topic is first read into a
+/// separate history, because the checkers of ordinary topics expect a producer for each record, and
+/// no duplicates.
 pub(super) async fn note_letters(lab: &Lab) -> Result<()> {
     let letters = History::default();
     workload::read_all(lab.bootstrap(), "letters", LETTERS, 1, &letters).await?;

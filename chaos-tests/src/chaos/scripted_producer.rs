@@ -21,12 +21,13 @@ pub(super) struct ScriptedProducer {
 }
 
 impl ScriptedProducer {
-    /// Starts an idempotent librdkafka producer with further `settings`.
+    /// Starts an idempotent librdkafka producer with the additional `settings`.
     pub fn start(lab: &Lab, settings: &[&str]) -> Result<Self> {
         Self::start_on("librdkafka", lab, settings)
     }
 
-    /// Starts an idempotent producer on this client. It logs to a file beside the cluster.
+    /// Starts an idempotent producer on the library `client`. The producer logs to `producer.log`
+    /// in the cluster's directory.
     pub fn start_on(client: &str, lab: &Lab, settings: &[&str]) -> Result<Self> {
         let folder = stock::usual_folder();
         let log = File::create(lab.faults.cluster.directory().join("producer.log"))?;
@@ -69,7 +70,7 @@ impl ScriptedProducer {
         self.run(&format!("send {topic} {partition} {value}")).await
     }
 
-    /// Waits until the library logs a line that matches the regular expression.
+    /// Waits until the client library logs a line that matches the regular expression `pattern`.
     pub async fn expect(&mut self, pattern: &str) -> Result<()> {
         self.run(&format!("expect {pattern}")).await
     }

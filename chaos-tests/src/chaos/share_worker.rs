@@ -73,10 +73,11 @@ impl ShareWorker {
         })
     }
 
-    /// How many of its accepts and rejects were confirmed.
+    /// Returns how many of this worker's accept and reject acknowledgements the broker has
+    /// confirmed.
     ///
     /// # Errors
-    /// If it has failed.
+    /// If the worker has failed.
     pub fn confirmed(&self) -> Result<u64> {
         let client = self.client;
         ensure!(
@@ -161,7 +162,8 @@ impl ClientProcess {
                     worker: self.client.into(),
                     key: record.key,
                     offset: record.offset,
-                    // Only Java acknowledges a record in a later session than the one that fetched it.
+                    // Only the Java client acknowledges a record in a later share session than the
+                    // session that fetched it.
                     prefetched: self.client == "java" && last_poll.contains(&id),
                 };
                 self.note(id, step);

@@ -1,8 +1,9 @@
-//! `make soak`: applications on stock clients run through seeded rounds of faults, overload and
-//! operations.
+//! `make soak`: applications on stock (third-party) Kafka clients run through seeded rounds of
+//! faults, overload and operator actions.
 //!
-//! After each round, every application must make progress within a minute, no node may
-//! have exited, and health must clear. The checkers judge the history at the end.
+//! After each round, every application must make progress within a minute, no node may have exited,
+//! and the health report must become free of problems. At the end, the checkers examine the
+//! recorded history.
 
 mod health;
 mod injection;
@@ -27,19 +28,22 @@ use super::applications::{self, Applications, exceptions};
 use super::lab::Lab;
 use super::scenarios::{Needs, Scenario};
 
-/// How soon after the last fault has healed every application must have made progress.
+/// Every application must make progress within this time after a round's last fault has ended.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// How long any step may take before the run is given up.
 const STEP_TIMEOUT: Duration = Duration::from_secs(150);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a record that was acknowledged before a round may take to reach the followers.
 const REPLICATION_MS: f64 = 2_000.0;
-/// Health reports this for uncommitted records too, if a restarted replica had to lead alone.
+/// The health code for truncated committed records. It is also reported for uncommitted records, if
+/// a restarted replica had to be elected while no other replica was available.
 const TRUNCATED: &str = "COMMITTED_RECORDS_TRUNCATED";
-/// Notes salvaged `acks=1` records. It can first appear in the round after their leader was lost.
+/// The health code for `acks=1` records that a replica truncated and saved as salvage. The code may
+/// first appear one round after the records' leader was lost.
 const UNREPLICATED: &str = "UNREPLICATED_RECORDS_TRUNCATED";
 
-/// Not one of [`super::scenarios::ALL`], because it takes as long as it is told to.
+/// The soak scenario. It is left out of [`super::scenarios::ALL`], because it runs for as long as
+/// the user asks.
 pub const SOAK: Scenario = Scenario {
     name: "soak",
     story: "Applications on stock clients run through seeded faults and routine operations.",
@@ -53,7 +57,8 @@ pub const SOAK: Scenario = Scenario {
         stock_clients: applications::CLIENTS,
         open_cluster: false,
     },
-    // Background work that takes hours by default must happen many times within minutes.
+    // Shorten the intervals of background work, so that each kind of work happens many times within
+    // minutes.
     set: "archive.url={archive} archive.interval.ms=20000 archive.chunk.ms=30000 \
           remote.log.manager.task.interval.ms=5000 log.retention.check.interval.ms=5000 \
           log.scrub.interval.ms=60000 leader.return.delay.ms=5000 \
@@ -61,7 +66,7 @@ pub const SOAK: Scenario = Scenario {
     run: |lab| Box::pin(run(lab, Schedule::new(lab.seed))),
 };
 
-/// The soak for programs that cannot simulate a power cut, such as the shipped ones.
+/// The soak scenario for server builds that cannot simulate a power cut, such as release builds.
 pub const SOAK_WITHOUT_POWER_CUTS: Scenario = Scenario {
     needs: Needs {
         chaos_build: false,
@@ -95,7 +100,7 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
     };
     soak.wait_for_progress(false).await?;
     let start = Instant::now();
-    // The run continues after these, so that it finds as much as it can.
+    // Collect violations instead of stopping at the first, so that one run finds as many as it can.
     let mut violations = Vec::new();
     for number in (1..).take_while(|_| start.elapsed() < lab.soak_time()) {
         let round = schedule.next_round();
@@ -116,7 +121,8 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
             break;
         }
     }
-    // Even after a failure, because the checkers need the last outcomes and the final reads.
+    // Finish even after a failed round, because the checkers need the outcomes of the last writes
+    // and the final read of each topic.
     violations.extend(soak.finish().await.err().map(|error| format!("{error:#}")));
     // Every outage is shorter than the delivery timeout, so no write may fail. The progress check
     // would miss a producer that is stuck on only one partition.
@@ -125,7 +131,7 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
     if violations.is_empty() {
         return Ok(());
     }
-    // The caller does this only after a success.
+    // The caller runs `lab.finish` only after a successful scenario, so run it here before failing.
     violations.extend(lab.finish().await.err().map(|error| format!("{error:#}")));
     bail!(violations.join("\n      "))
 }
@@ -156,7 +162,8 @@ impl Soak<'_> {
         for process in lab.processes() {
             ensure!(lab.faults.cluster.is_running(process), "{process} exited");
         }
-        // The next round may destroy another copy.
+        // Wait until each damaged topic is repaired, because the next round may damage another of
+        // its replicas.
         for topic in damaged_topics {
             operations::verify(lab, topic).await?;
         }
@@ -193,7 +200,8 @@ impl Soak<'_> {
         Ok(violations)
     }
 
-    /// Runs the faults beside the operation. Returns the topics in which a bit was flipped.
+    /// Injects the round's faults while the round's operator action runs. Returns the topics in
+    /// which a bit was flipped.
     fn disturb(&self, round: &Round) -> Result<Vec<&'static str>> {
         let (lab, topics) = (self.lab, &operations::topics(&self.applications));
         block_in_place(|| {
@@ -225,13 +233,15 @@ impl Soak<'_> {
         Ok(progress)
     }
 
-    /// Waits until every application has made progress, and describes those that were late.
+    /// Waits until every application has made progress, and returns a message for each application
+    /// that took too long.
     async fn wait_for_progress(&mut self, resets_were_lost: bool) -> Result<Vec<String>> {
         let (start, mut waiting, mut late) = (Instant::now(), self.progress()?, Vec::new());
         while !waiting.is_empty() {
             sleep(POLL_INTERVAL).await;
             let (progress, elapsed) = (self.progress()?, start.elapsed());
-            // The first success may have been under way before the cluster healed.
+            // Require two new successes, because the first may have been under way before the
+            // faults ended.
             for (name, _) in waiting.extract_if(.., |name, before| progress[name] > *before + 1) {
                 if elapsed
                     > RECOVERY_TIME + exceptions::extra_recovery_time(&name, resets_were_lost)

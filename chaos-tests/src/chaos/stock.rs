@@ -85,10 +85,10 @@ pub const OLDER_LIBRDKAFKA: Kind = Kind {
 
 /// franz-go's share consumer, as `conformance/install.sh` calls it and its program.
 pub const FRANZ_GO_SHARE: &str = "share-franz-go";
-/// The same for the soak's applications.
+/// The name under which `conformance/install.sh` installs the soak test's franz-go applications.
 pub const FRANZ_GO_SOAK: &str = "soak-franz-go";
 
-/// For a small JVM that starts quickly, and logs with wall-clock times.
+/// The options for a small JVM that starts quickly and logs with wall-clock times.
 pub(super) const JVM_OPTIONS: [&str; 5] = [
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
@@ -97,7 +97,8 @@ pub(super) const JVM_OPTIONS: [&str; 5] = [
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd'T'HH:mm:ss.SSSX",
 ];
 
-/// How the programs of `conformance` log in. The default is for an open cluster.
+/// The credentials with which the client programs in `conformance/` log in. The default value is
+/// empty, for a cluster without authentication.
 #[derive(Default)]
 pub struct Login(Vec<(&'static str, String)>);
 
@@ -132,7 +133,7 @@ impl Login {
         ]))
     }
 
-    /// The environment that the programs read.
+    /// Returns the environment variables that pass this login to a client program.
     pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (*name, value.as_str()))
     }
@@ -185,7 +186,8 @@ pub async fn install(kind: &Kind, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A program of `conformance/java`, with the jars of one installed folder.
+/// Returns the command that runs the program `source` from `conformance/java`, with the jars in the
+/// directory `jars`.
 pub(super) fn java(jars: &Path, source: &str) -> Command {
     let logging = jars.with_file_name("logging-jars");
     let class_path = format!("{}/*:{}/*", logging.display(), jars.display());

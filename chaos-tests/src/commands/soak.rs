@@ -13,7 +13,8 @@ use kuorum_chaos_tests::cluster::LocalCluster;
 
 use super::chaos::one_alone;
 
-/// Any would do, because each node has a network namespace of its own.
+/// The first port of the cluster. Any port would do, because each node has its own network
+/// namespace.
 const PORT_BASE: u16 = 29_092;
 
 #[derive(Debug, clap::Args)]
@@ -41,7 +42,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     sandbox::enter()?;
     let (minutes, seed, secure) = (arguments.minutes, arguments.seed, arguments.secure);
-    // Runs with different names can go side by side.
+    // The name includes the seed and the security mode, so that different runs can share the
+    // machine.
     let name = format!("soak-{seed}{}", if secure { "-secure" } else { "" });
     let options = Options {
         folder: arguments.folder.join(&name),

@@ -1,5 +1,5 @@
-//! Tests with real processes. They run in parallel, also with the clusters of the client's and the
-//! command line's tests, so each needs 50 ports that no test of the workspace uses.
+//! Tests with real processes. They run in parallel with each other and with the tests of the client
+//! and the command line, so each test needs 50 ports that no other test in the workspace uses.
 
 mod cluster;
 mod files;

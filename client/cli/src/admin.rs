@@ -1,7 +1,7 @@
 //! HTTP client for the admin API.
 //!
-//! Invariant: retries share one deadline, until a request succeeds. A request that may have been
-//! executed is retried only if repeating it is harmless.
+//! Invariant: all retries share one deadline, which is cleared when a request succeeds. A request
+//! that may have been executed is retried only if repeating it is harmless.
 
 mod addresses;
 mod http;
@@ -36,8 +36,8 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Admin {
     addresses: Vec<String>,
     http: Http,
-    /// Unset until a request begins, so that neither a prompt nor a long job counts against the
-    /// timeout.
+    /// The deadline for retries. It is unset until a request begins, so that neither a prompt nor a
+    /// long job counts against the timeout.
     deadline: Mutex<Option<Instant>>,
     timeout: Duration,
 }

@@ -51,7 +51,8 @@ impl Example {
     }
 }
 
-/// Replaces the placeholders whose type is not text. Brackets mark optional arguments.
+/// Replaces a placeholder such as `ID` with a valid value, if its argument does not accept
+/// arbitrary text. Strips the brackets that mark optional arguments.
 fn fill_placeholder(word: &str) -> &str {
     match word.trim_matches(['[', ']']) {
         "ID" | "NODE_ID" | "N" => "1",
@@ -87,7 +88,8 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Under a heading such as `kuorum mirrors`, a table's first column continues that command.
+/// Finds the commands in a Markdown table. If the first column's heading is a command such as
+/// `kuorum mirrors`, each cell below holds the rest of a command.
 fn in_table(paragraph: &str) -> Vec<Example> {
     let mut cells = paragraph
         .lines()
@@ -117,8 +119,8 @@ fn in_markdown(text: &str) -> Vec<Example> {
     examples
 }
 
-/// Finds the commands in string literals. A named format argument stands for one value, and `{}`
-/// for any further options.
+/// Finds the `kuorum` commands in Rust string literals. A named format argument stands for one
+/// value, and `{}` stands for any further options.
 fn in_rust(source: &str) -> Vec<Example> {
     let continuation = Regex::new(r"\\\n *").unwrap();
     let command = Regex::new(r#"(?:["`]|: )kuorum ([^"`\n]*)"#).unwrap();
@@ -150,8 +152,8 @@ fn in_file(path: &Path) -> Vec<Example> {
 
 #[test]
 fn every_documented_command_parses() {
-    // docs/health.md is generated from the fixed remedies. The health checks build the other
-    // remedies at run time, so their source is searched too.
+    // Search the health checks' source as well as the docs. docs/health.md has only the remedies
+    // with a fixed text, and the checks build the others at run time.
     let sources = [
         "README.md",
         "CHANGELOG.md",

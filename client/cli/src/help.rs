@@ -85,7 +85,7 @@ fn command_list(command: &Command) -> String {
 mod tests {
     use super::*;
 
-    /// Returns the lines that `deploy/package/install.sh` takes for commands, sorted.
+    /// Returns the command names that `deploy/package/install.sh` would find in `help`, sorted.
     fn listed_commands(help: &str) -> Vec<&str> {
         let section = help.lines().skip_while(|line| *line != "Commands:");
         let rows = section

@@ -1,8 +1,9 @@
 //! Output helpers for tables, JSON, notes and prompts.
 //!
-//! Invariant: stdout carries only results. A closed pipe ends the command quietly, except for
-//! `produce`, which still has input to send, and after [`fail_on_closed_pipe`]. Control
-//! characters, direction marks and line separators in user-chosen text are escaped.
+//! Invariant: stdout carries only results. A closed pipe ends the command quietly, with two
+//! exceptions: `produce`, which still has input to send, and commands that have called
+//! [`fail_on_closed_pipe`]. In user-chosen text, control characters, direction marks and line
+//! separators are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -239,7 +240,7 @@ mod tests {
             ("a\u{202e}b\u{2066}c", r"a\u{202e}b\u{2066}c"),
             ("\u{200e}\u{200f}\u{61c}", r"\u{200e}\u{200f}\u{61c}"),
             ("a\u{2028}b\u{2029}c\u{85}", r"a\u{2028}b\u{2029}c\u{85}"),
-            // Persian needs its zero-width non-joiner.
+            // The zero-width non-joiner is not escaped, because Persian text needs it.
             ("می\u{200c}شود", "می\u{200c}شود"),
             // Non-ASCII letters, backslashes and quotes stay unchanged, so escaping already escaped
             // text has no effect.

@@ -8,7 +8,8 @@ use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
 use crate::failure::Failure;
 
-/// The units of durations. The web page accepts the same units.
+/// The units of durations, each with its length in milliseconds. Kuorum's web page accepts these
+/// units too.
 const UNITS: [(&str, u128); 8] = [
     ("ms", 1),
     ("s", 1_000),
@@ -25,7 +26,8 @@ const UNITS: [(&str, u128); 8] = [
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     let text = text.trim();
     let moment = match text.parse() {
-        // Negative timestamps have special meanings in the Kafka protocol, such as earliest and latest.
+        // Accept no negative number, because negative timestamps have special meanings in the Kafka
+        // protocol, such as earliest and latest.
         Ok(number @ 0..) => moment::plausible(number, now_ms),
         _ => match with_fraction(text)
             .or_else(|| ago(text, now_ms))
@@ -106,8 +108,8 @@ pub(crate) fn length(text: &str) -> Result<u64, String> {
     length.ok_or_else(|| "give 90s, 10m, 2h, 7d or 1 h 30 min".to_owned())
 }
 
-/// Sums numbers with units. The units must go from largest to smallest. Fractions of a millisecond
-/// are rounded up.
+/// Parses a duration such as `1 h 30 min` into milliseconds. The units must go from largest to
+/// smallest. Fractions of a millisecond are rounded up.
 fn milliseconds(text: &str) -> Option<i64> {
     let text = text.to_ascii_lowercase();
     let (mut rest, mut sum, mut previous) = (text.as_str(), 0_u128, u128::MAX);

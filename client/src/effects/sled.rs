@@ -82,10 +82,12 @@ pub struct SledTransaction {
 }
 
 impl SledStore {
-    /// Opens the store in a directory, creating it if needed. Event ids are kept for `retention`.
+    /// Opens the store in the directory `path`, creating it if needed. Event ids are kept for
+    /// `retention`.
     ///
     /// # Errors
-    /// If it is open elsewhere and is not closed within five seconds, or if it cannot be read.
+    /// If the store is open elsewhere and is not closed within five seconds, or if it cannot be
+    /// read.
     pub async fn open(path: impl Into<PathBuf>, retention: Duration) -> Result<Self, DedupError> {
         let path = path.into();
         let db = blocking(move || open(&path)).await?;

@@ -80,8 +80,9 @@ fn every_mutation_is_caught() {
         (Mutation::IgnoresCommitErrors, all, CommitsLast),
         (Mutation::UsesNewestGeneration, &all[..2], ZombiesFenced),
     ];
-    // Kafka's coordinator believes every report of owned partitions. Behave the same here, because
-    // our coordinator would hide some of the client's wrong reports.
+    // Make the simulated coordinator trust every member's report of its owned partitions, as
+    // Kafka's does. Kuorum's coordinator tolerates some wrong reports, and so would hide those
+    // client bugs.
     let as_kafka = Some(kuorum_mutations::Mutation::StaleReportsRevoke);
     let mut missed = Vec::new();
     for (mutation, protocols, property) in rows {

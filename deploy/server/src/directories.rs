@@ -15,8 +15,8 @@ use rustix::fs::Access;
 
 use crate::settings::{METADATA_DIRECTORY, Settings};
 
-/// The files that Kuorum or Kafka keeps at the top of a directory.
-/// Checkpoints and segments are recognised by their form.
+/// The names of the files that Kuorum or Kafka keeps at the top of a data directory. Checkpoint and
+/// segment files are not listed, because they are recognised by the pattern of their names.
 const NODE_FILES: [&str; 17] = [
     "audit.jsonl",
     "damage",
@@ -217,9 +217,10 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         };
         return Ok(State::Formatted(meta.with_context(context)?));
     }
-    // A directory still counts as empty if it holds only hidden files, `lost+found`, the temporary
-    // file of an interrupted format, another of the node's directories, or somebody else's plain
-    // files, such as the file in which a start script keeps the cluster id.
+    // A directory still counts as empty if it contains only harmless entries. These are hidden
+    // files, `lost+found`, the temporary file of an interrupted format, another of the node's
+    // directories, and regular files that no node writes (such as a start script's copy of the
+    // cluster id).
     let is_data = |name: &String| {
         let is_other_directory = all.iter().any(|other| other.starts_with(path.join(name)));
         !(name.starts_with('.')
@@ -238,7 +239,7 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
     }
 }
 
-/// Whether a file shows that a node has used its directory.
+/// Whether a file called `name` shows that a node has used the directory that contains it.
 fn is_node_file(name: &str) -> bool {
     let original = match name.rsplit_once('.') {
         Some((original, "crc" | "damaged" | "tmp")) => original,

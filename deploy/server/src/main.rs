@@ -1,7 +1,7 @@
 //! The program `kuorum-server`: a broker, a controller or both in one process.
 //!
-//! Called as `kuorum-broker` or `kuorum-controller`, it is that program, so packages ship those
-//! two names as links.
+//! When invoked under the name `kuorum-broker` or `kuorum-controller`, it behaves as the program of
+//! that name, so packages ship those two names as links.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;

@@ -199,8 +199,9 @@ impl Node {
         failure: Option<&NodeFailure>,
         abort: impl Future<Output = ()>,
     ) -> Result<()> {
-        // If the controller has turned out to belong to a second cluster, or to have a diverged
-        // log, drop the broker at once. It must not acknowledge records during a graceful shutdown.
+        // If this process's controller has turned out to belong to a second cluster, or to have a
+        // diverged log, drop the broker at once. A graceful shutdown would let the broker
+        // acknowledge more records.
         let controller = self.controller.as_ref();
         if controller.is_some_and(|it| it.role.quorum().is_superseded()) {
             self.broker = None;

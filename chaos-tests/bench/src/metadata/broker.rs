@@ -213,8 +213,8 @@ async fn send_heartbeats(
             interval_ms: Some(HEARTBEAT_INTERVAL.as_millis() as u32),
         };
         let sent = controllers.call::<HeartbeatReply>(rpc::PATH_HEARTBEAT, &request);
-        // A topic deletion waits until heartbeats confirm it, so send a heartbeat as soon as the
-        // image changes.
+        // A topic deletion waits until the brokers' heartbeats confirm it, so send a heartbeat as
+        // soon as the metadata image changes.
         let changed = timeout(HEARTBEAT_INTERVAL, image.changed());
         if let (_, Ok(Err(_))) = tokio::join!(timeout(HEARTBEAT_INTERVAL, sent), changed) {
             return;

@@ -221,8 +221,9 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
     Ok(())
 }
 
-/// Both disk and memory rise and fall with snapshots, so this compares the third and the last
-/// quarter of the run. Memory is compared by its median, because its brief peaks vary by a fifth.
+/// Checks that repeatedly creating and deleting a topic does not grow disk or memory use. Both rise
+/// and fall with metadata snapshots, so the last quarter of the run is compared with the third.
+/// Memory is compared by its median, because its brief peaks vary by a fifth.
 async fn many_cycles(setup: &Setup, cycles: usize, table: &mut Table) -> Result<()> {
     let mut disk = [0.0_f64; 4];
     let mut memory: [Vec<f64>; 4] = Default::default();

@@ -57,7 +57,8 @@ fn records(number: u64) -> Vec<Vec<u8>> {
     vec![record; RECORDS]
 }
 
-/// Commits for a while, so that the coordinators are loaded and Java has compiled their code.
+/// Commits transactions for a while, so that the coordinators have loaded their state and Kafka's
+/// JVM has compiled its hot code.
 async fn warm(bootstrap: &str) -> Result<()> {
     let (end, mut all) = (Instant::now() + WARM, JoinSet::new());
     for number in 0..WARMING_PRODUCERS {

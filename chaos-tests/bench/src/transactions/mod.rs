@@ -41,8 +41,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut table = Table::default();
     let results = cluster.directory().with_extension("jsonl");
     let mut rates = cells::command(CELLS, &results, port)?;
-    // The benchmark cells set `acks.durability` on their topics, which would override the cluster's
-    // value, so pass the cluster's value on.
+    // `peer/comparison.py` sets `acks.durability` on its topics, which would override the cluster's
+    // value, so pass the cluster's value to the script.
     let durability = match arguments.place.set.contains("acks.durability=page.cache") {
         true => "page.cache",
         false => "flushed",

@@ -1,5 +1,5 @@
-//! A share group drops no record. The check covers every topic from which the group has delivered a
-//! record.
+//! Checks that a share group drops no record. The check covers every topic from which the group has
+//! delivered a record.
 
 use std::collections::HashSet;
 

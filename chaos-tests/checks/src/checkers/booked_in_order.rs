@@ -13,7 +13,7 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    // For each id, the source that it came from and its position in that source.
+    // For each record id, the source that the record came from and its position in that source.
     let mut sources = HashMap::new();
     for poll in run.polls().filter(|poll| poll.reader == FINAL) {
         sources.insert(poll.id, ((poll.topic, Some(poll.partition)), poll.offset));
@@ -35,7 +35,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
                 let Some(&(source @ (_, input), place)) = sources.get(id) else {
                     continue;
                 };
-                // A debit is written before its credit.
+                // Within one transfer, the debit (a negative amount) is written before the credit.
                 let place = (place, amount);
                 if (input.is_none() || outputs.contains(topic))
                     && let Some((last_place, last)) =

@@ -26,7 +26,8 @@ fn check(run: &Run<'_>) -> Vec<String> {
             _ => {}
         }
     }
-    // A scenario that ended early has not recorded its committed offsets, or not read its input.
+    // Skip the check if the scenario ended early, before it recorded its committed offsets or read
+    // its input topic.
     let read = run.finally_read();
     if !consumed.keys().any(|(input, _)| read.contains(input)) {
         return Vec::new();

@@ -110,7 +110,8 @@ impl Run<'_> {
         })
     }
 
-    /// The topics that have had their final read. The set is empty if the run ended early.
+    /// Returns the topics that were read in full at the end of the run. The set is empty if the run
+    /// ended early.
     pub(crate) fn finally_read(&self) -> HashSet<&str> {
         let topics = self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Assigned { reader, topic } if &**reader == FINAL => Some(&**topic),

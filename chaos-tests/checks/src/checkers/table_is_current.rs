@@ -1,5 +1,5 @@
-//! Compaction keeps each key's latest value, and brings no deleted key back. Each key has one
-//! producer, whose ids ascend.
+//! Checks that compaction keeps each key's latest value, and brings no deleted key back. Each key
+//! has one producer, which writes ascending record ids.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -33,7 +33,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
             _ => {}
         }
     }
-    // A run that ended early has not read the table.
+    // A run that ended early has not read the compacted topic, so there is nothing to check.
     let Some(rows) = read else {
         return Vec::new();
     };

@@ -261,8 +261,8 @@ fn rebalanced(changes: &str) -> Vec<Entry> {
     changes.split(' ').map(parse).collect()
 }
 
-/// Builds a history from the writes of one key, whose ids count from 1, and the ids that are then
-/// read. `?` marks an unknown outcome.
+/// Builds a history in which one key receives `writes`, with record ids counting from 1, and the
+/// final read returns the ids in `read`. In `writes`, `?` marks an unknown outcome.
 fn table(writes: &str, read: &[u64]) -> Vec<Entry> {
     let updates = (1..)
         .zip(writes.split(' '))

@@ -25,7 +25,7 @@ pub(crate) enum Machine {
 }
 
 impl Machine {
-    /// Its name in the network.
+    /// Returns the machine's host name in the simulated network.
     pub(crate) fn host(self) -> String {
         match self {
             Self::Controller(id) => controller_host(id),

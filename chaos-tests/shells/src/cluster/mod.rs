@@ -1,8 +1,8 @@
-//! The simulated cluster of the seeded runs and of the fault cases: whole controllers and brokers,
-//! each on a machine with a service manager.
+//! The simulated cluster that the seeded runs and the fault cases share. It has complete
+//! controllers and brokers, each on a machine with a service manager.
 //!
-//! Code on any host can use the [`Cluster`]. The [`Simulation`] is outside the hosts, and advances
-//! the hosts step by step.
+//! Code on any simulated host can use the [`Cluster`]. The [`Simulation`] runs outside the hosts,
+//! and advances them step by step.
 
 mod machine;
 mod node;
@@ -43,16 +43,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The first pause between two attempts of [`eventually`].
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What is fixed for a whole simulation. Everything else is set on each [`Node`].
+/// The settings that are fixed for a whole simulation. All other settings are on each [`Node`].
 pub(crate) struct Setup {
     pub(crate) seed: u64,
     /// The machines, in the order in which they run within a step.
     pub(crate) machines: Vec<Machine>,
-    /// The length of one step.
+    /// The simulated duration of one simulation step.
     pub(crate) tick: Duration,
-    /// The simulated time after which a story fails.
+    /// The simulated time after which the test fails.
     pub(crate) time_limit: Duration,
-    /// The longest a message takes.
+    /// The longest time that a message takes to cross the network.
     pub(crate) max_latency: Duration,
     /// Whether the hosts run in a random order in each step.
     pub(crate) is_shuffled: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Cluster {
     pub(crate) firewall: Firewall,
     /// Asks the simulation to change the one-way latency between all nodes.
     pub(crate) new_latency: Cell<Option<Duration>>,
-    /// The random source for the seeds of disks and clocks, and for a story's choices.
+    /// The random source for the seeds of disks and clocks, and for the test script's own choices.
     pub(crate) random: Clock,
     setup: Setup,
     nodes: BTreeMap<Machine, RefCell<Node>>,
@@ -100,7 +100,7 @@ impl Cluster {
         machines.filter(|it| !self.node(*it).is_retired).collect()
     }
 
-    /// The metadata directory, or the first log directory.
+    /// Returns a controller's metadata directory, or a broker's first log directory.
     pub(crate) fn data(&self, machine: Machine) -> SimDir {
         self.node(machine).directories()[0].simulated().clone()
     }
@@ -113,7 +113,7 @@ impl Cluster {
         clock
     }
 
-    /// Creates the network access of a process on `host`.
+    /// Creates the simulated network interface for a process on `host`.
     pub(crate) fn network(&self, host: &str) -> SimNetwork {
         self.network_with(host, Duration::ZERO)
     }

@@ -32,32 +32,33 @@ type StartHook = Rc<dyn Fn(&Process)>;
 
 pub(crate) struct Node {
     pub(super) machine: Machine,
-    /// Holds all of the node's directories.
+    /// The disk that contains all of the node's directories.
     pub(crate) disk: Disk,
     /// The ids that the latest formatting gave to the directories.
     pub(crate) directory_ids: Vec<DirectoryId>,
     pub(crate) properties: Properties,
-    /// A controller reads the sync time only when it starts.
+    /// How long a disk sync takes. A controller reads this value only when it starts.
     pub(crate) sync_time: SyncTime,
-    /// How long a name lookup takes, from the next start.
+    /// How long a host name lookup takes. A change takes effect at the node's next start.
     pub(crate) lookup_time: Duration,
     /// The clock of the latest process, and how far it has been set ahead.
     pub(super) clock: Option<Clock>,
     pub(super) clock_skew_ms: i64,
-    /// The object store, from the next start.
+    /// The object store of the archive. A change takes effect at the node's next start.
     pub(crate) bucket: Option<Memory>,
     pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
     /// Called on the node's runtime whenever its process has started.
     pub(crate) on_start: Option<StartHook>,
-    /// Whether this is a controller of a lost quorum.
+    /// Whether this node is a controller of a quorum that was lost, and so should no longer run.
     pub(crate) is_retired: bool,
     /// Whether the service manager keeps the process running.
     pub(super) is_enabled: bool,
     pub(super) is_started: bool,
     pub(crate) process: Option<Process>,
-    /// The runtime of the latest process. Its clock is valid only there.
+    /// The Tokio runtime of the node's latest process. The process's clock is valid only on this
+    /// runtime.
     pub(crate) runtime: Option<Handle>,
-    /// Begins a graceful shutdown.
+    /// Cancelling this token begins a graceful shutdown of the process.
     pub(crate) stop: CancellationToken,
     /// Asks the simulation to end the process after the current step.
     pub(super) exit: Option<Exit>,
@@ -75,9 +76,9 @@ pub(crate) enum Process {
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// The page cache survives.
+    /// Only the process ends, so unsynced writes survive in the page cache.
     Process,
-    /// What was not synced may be lost.
+    /// The machine loses power, so unsynced writes may be lost.
     PowerCut,
     /// Every write that was not synced is lost.
     UnsyncedLost,

@@ -9,7 +9,7 @@ use super::machine::{
 /// A properties file, by key.
 pub(crate) type Properties = BTreeMap<&'static str, String>;
 
-/// Returns a node's id, directory and addresses.
+/// Returns the properties that every node needs: its id, directory and addresses.
 pub(super) fn required(machine: Machine) -> Properties {
     let listeners =
         |host: &str| format!("CLIENT://{host}:{CLIENT_PORT},INTERNAL://{host}:{INTERNAL_PORT}");
@@ -31,7 +31,8 @@ pub(super) fn required(machine: Machine) -> Properties {
     });
     let voters = CONTROLLERS.map(|id| format!("{id}@{}:{QUORUM_PORT}", controller_host(id)));
     lines.insert("controller.quorum.voters", voters.join(","));
-    // The audit log would be written to the real disk.
+    // Turn off the audit log, because it would be written to the real disk instead of the simulated
+    // one.
     lines.insert("audit.log.enable", "false".to_owned());
     lines
 }

@@ -30,8 +30,8 @@ use crate::network::SimNetwork;
 
 /// How long the service manager waits before it restarts a process that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// How often a broker's sync time is checked, and so how soon a fast disk appears slow after a
-/// story has changed the sync time.
+/// How often a broker's simulated sync time is read. After a test changes that time, the disk
+/// appears slow within this interval.
 const SYNC_TIME_CHECK: Duration = Duration::from_millis(250);
 /// A controller's disk is fast for this long after its start, so that it can become active first.
 pub(crate) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);
@@ -80,7 +80,8 @@ pub(super) async fn run(cluster: &Cluster, machine: Machine) -> turmoil::Result 
 }
 
 impl Service<'_> {
-    /// Returns the failure that ended the process, or an error if it did not start.
+    /// Runs a broker until it stops. Returns the failure that ended it, if any, or an error if it
+    /// did not start.
     async fn run_broker(&self) -> Result<Option<Ended>> {
         let config = BrokerConfig::load(&self.node.borrow().config()?)?;
         let directories = self.node.borrow().directories();
@@ -145,7 +146,8 @@ impl Service<'_> {
             tokio::spawn(async move {
                 sleep(time).await;
                 due.run();
-                // Simulated time stands still during the sync, so replace what the broker measured.
+                // Simulated time stands still during the sync, so replace the duration that the
+                // broker measured with the simulated duration.
                 for activity in activities {
                     activity.take_flush_time();
                     activity.flushed(time);
@@ -155,7 +157,8 @@ impl Service<'_> {
         pending().await
     }
 
-    /// Returns the failure that ended the process, or an error if it did not start.
+    /// Runs a controller until it stops. Returns the failure that ended it, if any, or an error if
+    /// it did not start.
     async fn run_controller(&self) -> Result<Option<Ended>> {
         let config = ControllerConfig::load(&self.node.borrow().config()?)?;
         let environment = ControllerEnvironment {

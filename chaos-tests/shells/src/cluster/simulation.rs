@@ -1,5 +1,5 @@
-//! The turmoil simulation of a cluster: what can be done only between two steps, from outside the
-//! hosts.
+//! Drives a cluster in the turmoil network simulator. This module has the operations that are
+//! possible only between two simulation steps, from outside the simulated hosts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    /// The nodes begin stopped, with empty disks.
+    /// Creates a simulation whose nodes are all stopped and have empty disks.
     pub(crate) fn new(setup: Setup) -> Self {
         let mut builder = turmoil::Builder::new();
         builder
@@ -74,7 +74,8 @@ impl Simulation {
         self.sim.elapsed()
     }
 
-    /// Runs `story` on the client's host until it returns.
+    /// Runs `story` (a test's script) on the client's host, and advances the simulation until the
+    /// script returns.
     pub(crate) fn run<T: 'static>(
         mut self,
         story: impl AsyncFnOnce(Rc<Cluster>) -> Result<T> + 'static,
@@ -92,7 +93,8 @@ impl Simulation {
             }
             for (machine, exit) in exits {
                 self.halt(machine, exit);
-                // The host stays up without its process, so that it refuses connections.
+                // Boot the host again at once, so that connections to it are refused instead of
+                // timing out while its process is down.
                 self.boot(machine);
             }
         }
@@ -139,7 +141,8 @@ impl Simulation {
     }
 
     pub(crate) fn break_link(&mut self, from: String, to: String, fault: LinkFault) {
-        // turmoil supports only one fault per link at a time.
+        // Repair the link in both directions first, because turmoil supports only one fault per
+        // link at a time.
         self.repair_link(&(to.clone(), from.clone()));
         let link = (from, to);
         self.repair_link(&link);

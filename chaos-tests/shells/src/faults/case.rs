@@ -58,10 +58,11 @@ pub(super) enum Fault {
     Link(Link),
     /// Connections to the broker's internal port stall at its first large response.
     LargePacketsDropped,
-    /// The broker is cut off while a topic's retention is lifted and another topic's compaction is
-    /// turned off.
+    /// The broker is cut off from the cluster while one topic's retention limit is removed and
+    /// another topic's compaction is turned off.
     StaleSettings,
-    /// The broker starts on a snapshot that is older than the tombstones of the other replicas.
+    /// The broker starts on a disk snapshot taken before a key was deleted, after the other
+    /// replicas have removed the key's tombstone.
     OlderThanPurge,
     /// All machines start on disk snapshots. The snapshots of this broker and of one controller are
     /// newer than the rest, and those two nodes start last.
@@ -70,7 +71,8 @@ pub(super) enum Fault {
     PartitionsDeleted {
         while_running: bool,
     },
-    /// The directory also contains files from an older copy, which the broker had since deleted.
+    /// The broker's directory also contains files from an older copy of itself, which the broker
+    /// had already deleted.
     LingeringFiles,
     /// A bit flips in a replica, and a reassignment drops the two other replicas.
     LastReplicaDamaged,
@@ -103,8 +105,8 @@ pub(super) enum Variant {
     TwoDirectories,
 }
 
-/// The variants other than `Plain`, each with its name prefix and the cases that it runs: one for
-/// each kind of fault and role.
+/// The variants other than `Plain`. Each entry has the variant, the prefix of its cases' names, and
+/// patterns that select one case for each kind of fault and role.
 const VARIANTS: [(Variant, &str, &[&str]); 3] = [
     (
         Variant::Busy,

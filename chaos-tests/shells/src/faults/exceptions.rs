@@ -1,7 +1,7 @@
-//! The cases in which a part of the promise in docs/faults.md does not apply. The reasons are in
-//! docs/internals/faults.md.
+//! The fault cases that are exempt from a part of the guarantee in docs/faults.md. The reasons are
+//! in docs/internals/faults.md.
 //!
-//! Invariant: no exception covers a lost, changed or hidden record, or writes that stop.
+//! Invariant: no exception allows a record to be lost, changed or hidden, or allows writes to stop.
 
 use super::case::Case;
 

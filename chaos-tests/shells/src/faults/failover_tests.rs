@@ -56,8 +56,8 @@ fn a_failover_is_quick_and_fences_no_live_broker() {
 #[test]
 fn a_consumer_leaves_an_isolated_leader_that_takes_no_writes() {
     let baseline = baseline();
-    // Skip seed 1. It built the baseline, so with that seed restarted brokers would draw the same
-    // random ids again.
+    // Skip seed 1, which built the cluster state that every run starts from. With that seed,
+    // restarted brokers would draw the same random ids again.
     for seed in 2..=4 {
         let baseline = Rc::clone(&baseline);
         simulate(seed, BASELINE_AGE, async move |cluster| {
@@ -87,7 +87,8 @@ async fn isolate_an_idle_leader(lab: &Lab) -> Result<()> {
     let isolated = Instant::now();
     ensure!(consumer.poll(ms(6_000)).await?.is_empty());
 
-    // The producer avoids the old leader, which must notice its isolation without any write.
+    // Keep the producer away from the old leader, because the old leader must notice its isolation
+    // without receiving any write.
     let servers = bootstrap();
     let servers = Vec::from_iter(
         servers

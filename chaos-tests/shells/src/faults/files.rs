@@ -10,7 +10,8 @@ use kuorum_protocol::record::BatchView;
 use kuorum_storage::{Dir, DirFile, SimDir};
 use kuorum_transport::Clock;
 
-/// The content that a copy of the files has in place of a file that cannot be read.
+/// When a node's files are copied, this placeholder replaces the content of a file that cannot be
+/// read.
 const UNREADABLE: &[u8] = b"unreadable";
 const BLOCK_BYTES: u64 = 4096;
 

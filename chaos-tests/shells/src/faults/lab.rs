@@ -168,9 +168,9 @@ impl Lab {
                 }
                 let files = self.files(machine)?;
                 for (kind, paths) in files.kinds() {
-                    // A deleted segment never changes, so it has no older version. An earlier file
-                    // with the same name belongs to another segment, which a case cannot count on
-                    // finding again.
+                    // A `.deleted` segment file never changes, so it has no older version to
+                    // restore. An earlier file with the same name belongs to another segment, which
+                    // may not exist when the case runs.
                     let earlier = match kind.ends_with(".deleted") {
                         true => &[][..],
                         false => &earlier,

@@ -15,7 +15,8 @@ use super::workload::TRANSFERS;
 use crate::cluster::{BROKERS, Machine, eventually};
 
 const DELETED: &str = "deleted-during-the-fault";
-/// Longer than any case takes from the start of its fault to the operator's work.
+/// How long until the test topics' original settings would remove records. This exceeds the time
+/// that any case takes from its fault to the operator's change of those settings.
 const DUE_AFTER: Duration = Duration::from_secs(40);
 
 pub(super) struct Meanwhile {

@@ -1,5 +1,5 @@
-//! `make faults`: gives one node of a simulated cluster one fault at a time, and checks the promise
-//! of docs/faults.md. Further cases produce the symptom of a fault from a harmless cause.
+//! `make faults`: injects one fault at a time into one node of a simulated cluster, and checks the
+//! guarantee in docs/faults.md. Further cases produce the symptom of a fault from a harmless cause.
 
 mod archive;
 mod case;

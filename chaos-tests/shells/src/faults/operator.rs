@@ -96,7 +96,8 @@ impl Operator {
 
     pub(super) async fn delete_topic(&self, name: &str) -> Result<()> {
         eventually(SETTLE, async || {
-            // An attempt that timed out may have succeeded.
+            // Check that the topic still exists, because an earlier attempt that timed out may have
+            // deleted it.
             if self.cluster.active()?.1.topic(name).is_some() {
                 let path = format!("/topics/{name}");
                 self.call(Method::DELETE, &path, None).await?;
@@ -157,7 +158,8 @@ impl Operator {
             .collect();
         tracing::info!("health: {findings:?}");
         let names = |item: &String| {
-            // CLOCK_SKEW also lists the clocks that agree, so skip those items.
+            // A `CLOCK_SKEW` finding also lists the nodes whose clocks are correct, so skip those
+            // nodes.
             !item.ends_with("(+0 s)")
                 && machines
                     .iter()

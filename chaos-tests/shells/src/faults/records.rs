@@ -39,11 +39,12 @@ pub(super) struct Records {
     pub(super) writes: Vec<Write>,
     /// Each group's latest acknowledged commit.
     pub(super) commits: BTreeMap<&'static str, i64>,
-    /// The topics whose producers are not idempotent, so that a retry may write a record twice.
+    /// The topics whose producers are not idempotent. In these topics, a retry may write a record
+    /// twice.
     pub(super) repeating: Vec<Arc<str>>,
 }
 
-/// The value of the write with this id. A record may pad the value with spaces.
+/// Returns the record value for the write `id`. A producer may pad the value with spaces.
 pub(super) fn value(id: usize) -> String {
     format!("{id} amount=1000 reference={id:040}")
 }

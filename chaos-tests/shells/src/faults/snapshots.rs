@@ -1,4 +1,5 @@
-//! Nodes start on disk snapshots whose logs cannot simply be continued from the other nodes' logs.
+//! Fault cases in which nodes start on disk snapshots, and their logs cannot catch up simply by
+//! fetching from the other nodes.
 
 use anyhow::{Context, Result, ensure};
 use kuorum_client::ProducerRecord;
@@ -15,7 +16,8 @@ const LEDGER: &str = "ledger";
 const NEW_TOPIC: &str = "after-the-restore";
 const NEW_RECORDS: usize = 20;
 
-/// The broker returns with a key whose tombstone every other replica has removed, and then leads.
+/// Restarts `victim` on a disk snapshot that contains a deleted key, after every other replica has
+/// removed the key's tombstone. Then makes `victim` the leader.
 pub(super) async fn older_than_purge(lab: &Lab, victim: Machine) -> Result<()> {
     let (operator, workload) = (&lab.operator, &lab.workload);
     let key = workload.write_a_key().await?;
@@ -85,8 +87,8 @@ pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<(
         lab.replace_disk(controller).await?;
     }
     operator.wait_until_in_sync().await?;
-    // The salvaged records have the same offsets and leader epochs as different records in the log,
-    // and must survive a restart.
+    // Restart the broker. The truncated records that it saved must survive, although other records
+    // in its log have the same offsets and leader epochs.
     cluster.stop(victim).await?;
     cluster.start(&[victim]);
     operator.wait_until_in_sync().await?;

@@ -1,5 +1,5 @@
-//! A broker misses a change of settings that keeps some records from being removed, and later
-//! becomes the leader.
+//! A broker misses a change of topic settings, and later becomes the leader. The broker must not
+//! remove records that the old settings would remove but the new settings keep.
 
 use std::time::Duration;
 
@@ -17,10 +17,11 @@ use crate::firewall::Rule;
 
 const EXPIRING: &str = "expiring";
 const COMPACTED: &str = "compacted";
-/// When the old settings would remove records.
+/// How long after their creation the topics' original settings would remove records.
 const DUE_AFTER: Duration = Duration::from_secs(10);
 
-/// Two topics whose records the old settings remove.
+/// Two topics whose records retention and compaction will remove, unless their settings are changed
+/// in time.
 pub(super) struct Endangered {
     due_at: Instant,
     written: Vec<u64>,
@@ -46,7 +47,7 @@ impl Endangered {
         Ok(Self { due_at, written })
     }
 
-    /// Changes the settings so that they keep every record.
+    /// Changes the settings of both topics so that every record is kept.
     pub(super) async fn save(&self, lab: &Lab) -> Result<()> {
         let keep_all = json!({ "cleanup.policy": "delete", "retention.ms": "-1" });
         for topic in [EXPIRING, COMPACTED] {
@@ -62,7 +63,8 @@ impl Endangered {
         Ok(())
     }
 
-    /// Waits until the old settings have had several chances to remove the records.
+    /// Waits until retention and compaction would have run several times on the records, under the
+    /// topics' original settings.
     pub(super) async fn outlast(&self) {
         sleep_until(self.due_at + DUE_AFTER).await;
     }

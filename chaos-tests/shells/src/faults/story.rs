@@ -86,7 +86,7 @@ struct Story<'a> {
     cluster: &'a Cluster,
     case: &'a Case,
     victim: Machine,
-    /// The victim, and the controller that shares its machine in a combined case.
+    /// The faulty node and, in a `Combined` case, the controller that shares its machine.
     victims: Vec<Machine>,
     baseline: &'a Baseline,
     /// The work that the operator does during the fault, or `None` once that work is done.
@@ -611,8 +611,9 @@ impl Story<'_> {
         self.lab.operator.wait_until_in_sync().await
     }
 
-    /// Deletes a stray log. A replica that was moved off a failed disk and back to the same broker
-    /// is now on the other disk, and the broker keeps the replica's first log as a stray.
+    /// Deletes a stray log, which is a log that no replica uses any more. When a replica moves off
+    /// a failed disk and back to the same broker, it lands on the other disk, and its original log
+    /// stays behind as a stray.
     fn delete_moved_stray(&self) -> Result<()> {
         let (data, stray) = (
             self.cluster.data(self.victim),

@@ -19,7 +19,8 @@ use super::role::Role;
 use super::workload::{MAX_PAUSE, Workload};
 use crate::cluster::{bootstrap, eventually};
 
-/// Each topic has one producer. The topics have the same leader, and so share that leader's links.
+/// The topics that the producers write, with one producer each. The topics have the same leader,
+/// and so share that leader's network links.
 pub(super) const TOPICS: [&str; 3] = ["clicks", "searches", "views"];
 /// The bytes per second of all producers together, unless a case sets another rate.
 pub(super) const CALM_RATE: u64 = 24_000;
@@ -43,7 +44,7 @@ impl Acks {
     }
 }
 
-/// What the producers share with their story.
+/// The state that the producers share with the test script that controls them.
 #[derive(Default)]
 struct Shared {
     bytes_per_second: Cell<u64>,
@@ -75,7 +76,7 @@ impl Traffic {
         };
         traffic.set_rate(CALM_RATE);
         for index in 0..TOPICS.len() {
-            // The timeouts are the defaults, so the producer waits for a paused leader.
+            // Keep the default timeouts, so that the producer waits for a paused leader.
             let config = ProducerConfig::new(&bootstrap())?
                 .with("acks", acks.name())?
                 .with("batch.size", "65536")?
@@ -139,7 +140,8 @@ async fn produce(
                 let text = value(id);
                 let padding = " ".repeat(RECORD_BYTES - text.len());
                 record.value = Some((text + &padding).into());
-                // The receiver is gone only after a failure, which ends this future too.
+                // Ignore a send error. The channel's receiver is dropped only after a failure,
+                // which ends this future too.
                 drop(sender.send((id, producer.send(record).await?)));
             }
             due_bytes %= RECORD_BYTES;

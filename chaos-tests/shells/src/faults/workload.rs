@@ -336,8 +336,8 @@ impl Workload {
                     "{topic} stops at {position:?} of {end}"
                 );
                 for record in consumer.poll(POLL).await? {
-                    // A replica that was away may lead before it has compacted a deleted key, so
-                    // ignore the key's records that precede a tombstone.
+                    // Ignore a key's records that precede its tombstone, because a replica that was
+                    // offline may become leader before it has compacted them away.
                     let Some(value) = record.value else {
                         for (_, read) in reads.extract_if(.., |(key, _)| *key == record.key) {
                             tracing::info!("a tombstone follows {read:?}");

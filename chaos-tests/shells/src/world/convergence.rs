@@ -92,7 +92,8 @@ fn records_apart(cluster: &Cluster, shared: &Shared) -> Option<String> {
     None
 }
 
-/// Compares all nodes' metadata and logs. They must have applied the same entries.
+/// Compares all nodes' metadata and logs. The nodes must already have applied the same metadata
+/// entries.
 pub(super) fn compare(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     let history = shared.history.lock();
     history.check()?;

@@ -15,7 +15,8 @@ use crate::plan::{CLIENTS, Kind, Plan, client_host};
 /// The length of one simulation step.
 pub(super) const TICK: Duration = Duration::from_millis(2);
 
-/// Returns a simulation whose nodes are formatted, and start in its first step.
+/// Returns a simulation whose nodes are already formatted. The nodes start in the simulation's
+/// first step.
 pub(super) fn simulation(shared: &Arc<Shared>, lie: Option<Lie>) -> Result<Simulation> {
     let plan = &shared.plan;
     let mut machines = Vec::from(CONTROLLERS.map(Machine::Controller));

@@ -1,4 +1,5 @@
-//! The state that the clients and the watchers share with the driver of a run.
+//! The state that a run's driver shares with the simulated clients and with the tasks that watch
+//! the controllers.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,10 @@ use crate::plan::{Kind, Plan};
 /// Instructions for the clients and the stand-in brokers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Orders {
-    /// Whether they send requests continuously.
+    /// Whether the clients and stand-in brokers send requests continuously.
     pub(super) busy: bool,
-    /// Incremented to make each of them retry one more request until it succeeds.
+    /// The number of the current probe. When it increases, each client and stand-in broker sends
+    /// one more request, and retries it until it succeeds.
     pub(super) probe: u64,
 }
 
@@ -29,7 +31,8 @@ pub(super) struct Shared {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) orders: Orders,
-    /// The latest probe that each host has completed.
+    /// For each host, the number of the latest probe (a request that the driver orders) that has
+    /// succeeded.
     pub(super) probed: BTreeMap<String, u64>,
     /// The offset and the metadata that each stand-in broker has reached.
     pub(super) followed: BTreeMap<i32, (i64, MetadataImage)>,
@@ -51,7 +54,8 @@ impl Shared {
         self.progress.lock().orders
     }
 
-    /// Records that a host has completed a probe.
+    /// Records that `host` has completed the request that the driver ordered under the number
+    /// `probe`.
     pub(super) fn probed(&self, host: String, probe: u64) {
         self.progress.lock().probed.insert(host, probe);
     }

@@ -8,7 +8,8 @@ use kuorum_controller::quorum::{ControllerId, Next, Published};
 use super::shared::Shared;
 use crate::cluster::{Process, controller_host};
 
-/// Starts the tasks on the controller's runtime, so that they end with its process.
+/// Starts the tasks that watch a controller. They run on the controller's runtime, so that they end
+/// with its process.
 pub(super) fn spawn(shared: &Arc<Shared>, id: ControllerId, process: &Process) {
     if let Process::Controller(quorum, active, _) = process {
         let published = Arc::clone(quorum.published());

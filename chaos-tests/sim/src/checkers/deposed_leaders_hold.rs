@@ -9,7 +9,8 @@ use super::{Checker, Event, PartitionNumber, Verdict};
 
 #[derive(Debug, Default)]
 pub struct DeposedLeadersHold {
-    /// The latest epoch in which each broker was deposed.
+    /// For each partition and broker, the latest leader epoch in which the broker was replaced as
+    /// leader.
     deposed: BTreeMap<(PartitionNumber, BrokerId), LeaderEpoch>,
 }
 

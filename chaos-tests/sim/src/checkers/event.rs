@@ -110,8 +110,8 @@ pub enum Event {
         end: Offset,
         /// Whether the range was written before the partition's last unclean election.
         unclean: bool,
-        /// The uncommitted offsets in the range that this process acknowledged with `acks=1`,
-        /// except to idempotent producers.
+        /// The uncommitted offsets in the truncated range that this broker process acknowledged
+        /// with `acks=1`. Writes of idempotent producers are left out.
         acknowledged_alone: Vec<Offset>,
         /// The result of salvaging the range, if that was attempted.
         aside: Option<SetAside>,
@@ -171,8 +171,8 @@ pub enum Event {
         broker: BrokerId,
         leader_epoch: LeaderEpoch,
         last: Offset,
-        /// Whether a controller has answered the broker, and the broker has not stopped waiting for
-        /// the controllers since.
+        /// Whether the broker relies on a session with the controllers: a controller has answered
+        /// it, and it has not since given up waiting for an answer.
         has_session: bool,
     },
     /// A broker's leadership in `leader_epoch` was ended by a planned change or by the expiry of

@@ -1,5 +1,6 @@
-//! Records lost in an unclean election are salvaged: a replica saves exactly the range that it
-//! truncates, once. At the end, every committed record is in the log or salvaged on some broker.
+//! Checks that records lost in an unclean election are salvaged (saved outside the log): a replica
+//! saves exactly the range that it truncates, once. At the end, every committed record is in the
+//! log or salvaged on some broker.
 //!
 //! After a clean election, a broker process salvages the truncated records that it had acknowledged
 //! with `acks=1`. A process that acknowledged no such record salvages nothing after a clean
@@ -172,8 +173,8 @@ fn judge(
     }
 }
 
-/// Checks that a truncation after a clean election salvaged the `acknowledged` offsets. As in
-/// [`judge`], the salvage item may omit the offsets below `before`.
+/// Checks that a replica that truncated after a clean election saved a copy of the `acknowledged`
+/// offsets. As in [`judge`], the copy may omit the offsets below `before`.
 fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset) -> Verdict {
     let saved = match aside {
         None => Offset::ZERO..Offset::ZERO,
@@ -193,9 +194,9 @@ fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset)
     }
 }
 
-/// Checks that no broker has a record in two salvage items, because replaying both would duplicate
-/// the record. Items saved for `acks=1` writes are exempt, because they are known to repeat
-/// records.
+/// Checks that no broker has a record in two salvage items (saved copies of truncated records),
+/// because replaying both would duplicate the record. Items saved for `acks=1` writes are exempt,
+/// because they are known to repeat records.
 fn once(partition: &PartitionState<'_>) -> Verdict {
     let mut seen: BTreeSet<(BrokerId, Place)> = BTreeSet::new();
     for item in partition

@@ -17,7 +17,7 @@ pub enum SetAside {
         end: Offset,
         complete: bool,
     },
-    /// Only the records that the replica may have acknowledged with `acks=1` were salvaged.
+    /// The replica saved only those truncated records that it may have acknowledged with `acks=1`.
     Alone {
         first: Offset,
         end: Offset,
@@ -39,8 +39,8 @@ pub struct Salvaged {
     pub first: Offset,
     pub end: Offset,
     pub records: Vec<(Offset, Logged)>,
-    /// Whether the item was salvaged only because the broker had acknowledged records with
-    /// `acks=1`.
+    /// Whether these truncated records were saved only because the broker had acknowledged writes
+    /// with `acks=1`.
     pub acknowledged_alone: bool,
 }
 

@@ -87,7 +87,7 @@ pub(super) struct Process {
     next_request: u64,
     leaving: Option<Leaving>,
     holds: Holds,
-    /// The number of the latest heartbeat and when it was sent, until it is answered.
+    /// The number and send time of the latest heartbeat. `None` once that heartbeat is answered.
     heartbeat: Option<(u64, Monotonic)>,
 }
 

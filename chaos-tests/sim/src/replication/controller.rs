@@ -1,9 +1,9 @@
-//! The controllers, modelled as one linear log of batches from `kuorum_rules` that brokers see
-//! late.
+//! The controllers, modelled as one linear log of batches from `kuorum_rules`. Brokers see the log
+//! with a delay.
 //!
-//! Raft is assumed to be correct. The active controller may disappear and return in a new epoch
-//! without its unrecorded state. A deposed controller keeps deciding for a while, and its batches
-//! must be ignored.
+//! Raft is assumed to be correct. The active controller may disappear and return in a new epoch,
+//! without the state that it kept only in memory. A deposed controller keeps deciding for a while,
+//! and its batches must be ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,7 +56,8 @@ pub(super) struct Controller {
     active: Option<u64>,
     next_id: u64,
     sessions: BTreeMap<BrokerId, (u64, SessionId)>,
-    /// The preferred elections that wait for successors, each with the end of its wait.
+    /// The preferred elections that are waiting for the new leaders to catch up, each with its
+    /// deadline.
     elections: Vec<(PendingCommand, Monotonic)>,
     /// The previous controller, while it believes that it is still active.
     former: Option<Former>,

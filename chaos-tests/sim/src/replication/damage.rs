@@ -50,8 +50,9 @@ impl Peers for Site<'_, '_> {
     }
 }
 
-/// Whether the log would have a batch with a wrong leader epoch together with any other damage,
-/// including a second wrong epoch, if the segment at `base` held the bytes `changed`.
+/// Supposes that the segment at `base` held the bytes `changed`, and returns whether the log would
+/// then have both a batch with a wrong leader epoch and some other damage. A second wrong epoch
+/// counts as other damage.
 fn hides_an_epoch(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<bool> {
     let (mut count, mut is_damaged) = (0, false);
     for segment in log.segments() {

@@ -170,7 +170,8 @@ pub(super) struct Network {
     dropping_large: BTreeSet<Peer>,
     /// How often each follower gets records of each partition, while links are saturated.
     saturation: Option<Duration>,
-    /// When a follower may next get records of a partition.
+    /// While links are saturated, the earliest time at which each follower may next get records of
+    /// each partition.
     next_turns: BTreeMap<(Peer, PartitionNumber), Duration>,
     weather: plan::Network,
     rough: bool,

@@ -1,5 +1,5 @@
-//! Fault scenarios (probes) with saturated links and hung disks. A symptom that has a harmless
-//! cause, or that all brokers show, must move no leader.
+//! Scripted fault scenarios (probes) with saturated links and hung disks. No leader may change
+//! because of a symptom that has a harmless cause, or that all brokers show.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ impl Node {
 }
 
 impl World {
-    /// Runs the probe that the seed selects. Half of the seeds run no probe, which saves time.
+    /// Runs the overload scenario that the seed selects. Half of the seeds run none, which saves
+    /// time.
     pub(super) fn probe_overload(&mut self) {
         match self.plan.seed % 8 {
             1 => self.probe_slow_followers(),
@@ -54,7 +55,8 @@ impl World {
         self.write_without_elections("all disks were hung");
     }
 
-    /// Writes with `acks=1` for longer than the followers may lag, and then ends the fault.
+    /// Writes with `acks=1` for longer than `replica.lag.time.max.ms`, ends the fault, and checks
+    /// that no leader changed.
     fn write_without_elections(&mut self, fault: &str) {
         let before = self.leader_epochs();
         let client = self.clients.add_unreplicated_producer(0);
@@ -110,7 +112,8 @@ impl World {
         self.run_for(Duration::from_millis(500));
         self.set_syncs(|_| SyncStatus::InTime);
         self.await_convergence("the cluster did not recover from overload");
-        // The backlog has only now become readable, and the final checks expect it to be read.
+        // Wait for the consumers. The records that the followers lacked have only now become
+        // readable, and the final checks expect them to be read.
         self.run_until(CONVERGENCE_TIMEOUT, |world| {
             world.clients.have_read(0, world.ledgers[0].end())
         });
@@ -126,7 +129,8 @@ impl World {
         }
     }
 
-    /// A hung disk's syncs take a tenth of the lag time, as 3 s do by default.
+    /// Returns how long a hung disk's sync takes: a tenth of `replica.lag.time.max.ms`, which would
+    /// be 3 s with that setting's default.
     pub(super) fn hung_sync_time(&self) -> Duration {
         self.plan.replica_lag_time_max / 10
     }

@@ -24,8 +24,8 @@ pub struct Plan {
     pub session_timeout: Duration,
     /// `leader.election.replica.wait.ms`.
     pub replica_wait: Duration,
-    /// The number of producers per partition. Every second producer is idempotent, including the
-    /// first. The third uses `acks=1`, and is not idempotent if the balancer runs.
+    /// The number of producers per partition. The first, third, fifth and so on are idempotent. The
+    /// third uses `acks=1`, and is not idempotent if the balancer runs.
     pub producers: usize,
     /// The percentage of acknowledgements after which a producer takes a long pause.
     pub rests: usize,

@@ -157,7 +157,7 @@ impl ScriptedRun {
         self.world.ask_to_leave(BrokerId(broker), NEVER);
     }
 
-    /// SIGSTOP, and SIGCONT after `span`.
+    /// Pauses `broker` for `span`, as SIGSTOP followed by SIGCONT would.
     pub fn pause(&mut self, broker: i32, span: Duration) {
         let until = self.world.queue.elapsed() + span;
         self.world.node(BrokerId(broker)).pause_until(until);

@@ -266,7 +266,8 @@ impl Loaded {
             .partition
             .acknowledge(&request.member, &batches, env.queue.now());
         for (delivery, kind) in &request.acknowledgements {
-            // A late accept in an ordered group takes effect even if the request is refused.
+            // In an ordered share group, a late `ACCEPT` acknowledgement takes effect even if its
+            // request is refused.
             if result.is_ok() || (*kind == Acknowledgement::ACCEPT && self.partition.is_ordered()) {
                 env.checks
                     .note(self.state_epoch, delivery.record, Fact::Acknowledged(*kind));

@@ -1,5 +1,5 @@
-//! Scripted histories of leaders that hold acks=1 writes. The checkers verify that no acknowledged
-//! write is lost.
+//! Scripted tests in which a leader delays `acks=1` writes because it is about to be replaced. The
+//! checkers verify that no acknowledged write is lost.
 
 use std::time::Duration;
 

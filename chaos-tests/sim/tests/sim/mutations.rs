@@ -432,7 +432,8 @@ const TOLD: &[Mutation] = &[
     Mutation::UnfilledLeadsTheRest,
 ];
 
-/// Rules that the runs with jumping clocks must notice.
+/// The mutations (deliberately removed safety rules) that the simulation of jumping clocks must
+/// catch.
 const OF_CLOCKS: [Mutation; 2] = [
     Mutation::ClockJumpExpiresAtOnce,
     Mutation::RestartTrustsOwnClock,
@@ -441,11 +442,12 @@ const OF_CLOCKS: [Mutation; 2] = [
 /// Rules that the runs with damaged segments must notice.
 const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::ReadsGoUnchecked];
 
-/// Rules that the `mutation_` tests of the controllers' quorum must notice.
+/// The mutations (deliberately removed safety rules) that the controller quorum's `mutation_` tests
+/// must catch.
 const OF_QUORUM: [Mutation; 1] = [Mutation::SlowQuorumDeposes];
 
-/// Rules for transient errors. A `mutation_` test of the storage, broker or rules crate catches the
-/// removal of each rule.
+/// The mutations that each remove a rule for handling transient errors. A `mutation_` test of the
+/// storage, broker or rules crate catches each one.
 const OF_PASSING_ERRORS: &[Mutation] = &[
     Mutation::ShortageFailsDirectory,
     Mutation::CopiesWaitForSpace,
@@ -600,8 +602,8 @@ const OF_ARCHIVE_FORMATS: [Mutation; 2] = [
     Mutation::ArchiveDownloadsUnchecked,
 ];
 
-/// Rules for what stock clients do and for a controller's stalls, which the simulation lacks. A
-/// `mutation_` test of the storage, broker or metadata crate catches the removal of each rule.
+/// The mutations that show only with third-party clients or a stalled controller, which the
+/// simulation lacks. A `mutation_` test of the storage, broker or metadata crate catches each one.
 const OF_STOCK_CLIENTS: &[Mutation] = &[
     Mutation::DuplicatesOutliveTransaction,
     Mutation::MetadataListsNoBroker,

@@ -1,7 +1,8 @@
 //! The application that writes with `acks=1`, steadily and in bursts.
 //!
-//! The history gives such writes an unknown outcome, so the checkers do not require them. This
-//! module does, except for those of the periods in which a leader may have died or been cut off.
+//! The history gives `acks=1` writes an unknown outcome, so the general checkers tolerate their
+//! loss. This module requires every acknowledged record to be read, unless it was acknowledged in a
+//! period when a leader may have died or been cut off.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -17,10 +18,10 @@ use crate::workload::{Stream, Writing};
 use kuorum_checks::history::{Entry, Event};
 
 pub(super) const TOPIC: &str = "clicks";
-/// Records a second. A record has about 140 bytes.
+/// The records written per second, steadily and during a burst. A record has about 140 bytes.
 const STEADY_RATE: u64 = 50;
 const BURST_RATE: u64 = 4_000;
-/// Record ids are unique in a run, and the lower ones belong to the other applications.
+/// Record ids must be unique in a run. The ids below this value belong to the other applications.
 const FIRST_STEADY_ID: u64 = 10_000_000_000;
 const FIRST_BURST_ID: u64 = 11_000_000_000;
 
@@ -31,7 +32,8 @@ pub struct Clicks {
     excused: Excused,
 }
 
-/// The periods whose records may be lost, by the time of their acknowledgement in the history.
+/// The periods, on the history's clock, in which an acknowledged `acks=1` record is allowed to be
+/// lost.
 #[derive(Debug, Default)]
 pub(super) struct Excused(Vec<Range<f64>>);
 
@@ -51,7 +53,7 @@ impl Clicks {
         self.steady.progress.acknowledged()
     }
 
-    /// Writes a burst, and waits until it is acknowledged.
+    /// Writes records at `BURST_RATE` for `duration`, and waits until they are acknowledged.
     ///
     /// # Errors
     /// If the producer cannot be created.
@@ -65,7 +67,8 @@ impl Clicks {
         lab.write(burst).end().await
     }
 
-    /// Allows the loss of the records that were acknowledged in this period of the history.
+    /// Allows the loss of the records that were acknowledged during `period`, on the history's
+    /// clock.
     pub fn excuse(&mut self, period: Range<f64>) {
         self.excused.0.push(period);
     }
@@ -77,7 +80,8 @@ impl Clicks {
 }
 
 impl Excused {
-    /// Reads the topic, and fails if it lacks a record that was acknowledged at another time.
+    /// Reads the topic, and fails if it lacks a record that was acknowledged outside the periods in
+    /// which losses are allowed.
     pub(super) async fn check(&self, lab: &Lab) -> Result<()> {
         let mut read = HashSet::new();
         for record in final_reads::read_committed(lab, TOPIC).await? {
@@ -96,7 +100,8 @@ impl Excused {
         Ok(())
     }
 
-    /// Returns when each record was acknowledged that is neither read nor excused.
+    /// Returns the acknowledgement time of each record that is missing from `read`, except for
+    /// records acknowledged in a period in which losses are allowed.
     fn lost(&self, entries: &[Entry], read: &HashSet<u64>) -> Vec<f64> {
         let is_lost = |entry: &&Entry| {
             matches!(&entry.event, Event::Wrote { topic, id, offset: Some(_), .. }

@@ -1,19 +1,24 @@
-//! What does not fail a soak, because only the client could prevent it (docs/exactly-once.md).
+//! The client errors and delays that do not fail a soak test, because only the client library could
+//! prevent them (see docs/exactly-once.md).
 
 use std::time::Duration;
 
-/// franz-go's error when it cannot connect to look up or to reach the group's coordinator.
+/// The error that franz-go returns when it cannot connect to the group's coordinator, or to the
+/// broker that it asks for the coordinator.
 const DIAL_FAILED: &str = "unable to commit transaction offsets: unable to dial";
 
-/// A fatal error with which a client demands a new producer, after an event that did happen. It still
-/// counts as a forced abort, which routine operations must not cause, but see [`is_avoidable`].
+/// A fatal client error that the soak test tolerates: the client demands a new producer, in
+/// response to an event that really happened. The error still counts as a forced abort (a
+/// transaction aborted by an error). Routine operations must cause no forced abort, except as
+/// [`is_avoidable`] allows.
 #[derive(Debug)]
 pub(super) struct Exception {
     family: &'static str,
     pub version: &'static str,
-    /// How long the transaction must have been open: for a timeout, the client's default.
+    /// The minimum time that the transaction must have been open for this exception to apply. For a
+    /// timeout error, this is the client's default timeout.
     min_age: Duration,
-    /// The error's text contains one of these.
+    /// The exception applies if the error's text contains one of these strings.
     errors: &'static [&'static str],
     pub reason: &'static str,
 }
@@ -53,7 +58,8 @@ const ALL: &[Exception] = &[
     },
 ];
 
-/// The exception for a fatal error in a transaction that had been open for `age`.
+/// Finds the exception that tolerates `error` from the client library `family`, in a transaction
+/// that had been open for `age`.
 pub(super) fn find(family: &str, error: &str, age: Duration) -> Option<&'static Exception> {
     ALL.iter().find(|exception| {
         exception.family == family
@@ -62,14 +68,16 @@ pub(super) fn find(family: &str, error: &str, age: Duration) -> Option<&'static 
     })
 }
 
-/// How much longer than the others an application may take to continue.
+/// Returns how much longer than usual `application` may take to make progress after a fault.
 ///
-/// The members of these groups keep closing and joining, and clients give up a leave that missed
-/// the coordinator. The group then waits for that session, which starts over when the coordinator
-/// returns to its preferred broker.
+/// The members of the soak test's consumer groups keep closing and rejoining, and a client does not
+/// retry a request to leave that missed the coordinator. The group then waits for the departed
+/// member's session to expire. That wait starts over when the coordinator returns to its preferred
+/// broker.
 ///
-/// If `resets_were_lost`, a client may wait on a connection that the broker no longer has. librdkafka
-/// gives up after `socket.timeout.ms`, which alone takes the whole minute.
+/// If TCP resets were dropped (`resets_were_lost`), a client may wait on a connection that the
+/// broker no longer has. librdkafka gives the connection up after `socket.timeout.ms`, which alone
+/// takes the whole minute allowed for recovery.
 pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> Duration {
     const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
     const AFTER_SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,11 +90,13 @@ pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> 
     }
 }
 
-/// Whether this forced abort fails a round without faults. Two are caused by the clients alone.
+/// Whether the cluster could have avoided `abort`, which then fails a round that had no faults. Two
+/// kinds of abort are caused by the clients alone.
 ///
-/// librdkafka reuses a sequence after the application has aborted an unacknowledged batch, and that
-/// must be refused. franz-go gives up when two coordinator lookups in a row fail, and it sends them
-/// to stopped brokers too. It does the same while Apache Kafka restarts.
+/// librdkafka reuses a sequence number after the application has aborted an unacknowledged batch,
+/// and the broker must refuse the reused number. franz-go gives up when two coordinator lookups in
+/// a row fail, and it sends lookups to stopped brokers too. franz-go also aborts in this way while
+/// Apache Kafka restarts.
 pub(crate) fn is_avoidable(abort: &str, brokers_were_stopped: bool) -> bool {
     let reused_sequence =
         abort.starts_with("librdkafka transfers") && abort.contains("UNKNOWN_PRODUCER_ID");

@@ -1,4 +1,4 @@
-//! The process that runs one client's applications.
+//! A family: the process that runs all of the soak test's applications on one client library.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -16,7 +16,8 @@ use crate::chaos::lab::{Lab, SETTLE};
 use crate::chaos::stock::{self, Login};
 use kuorum_checks::history::{Event, Membership};
 
-/// Each family's name, and its program's name in `conformance/install.sh`.
+/// The name of each family (client library), and the name under which `conformance/install.sh`
+/// installs its program.
 const FAMILIES: [(&str, &str); 3] = [
     ("librdkafka", "librdkafka"),
     ("java", "java"),
@@ -24,7 +25,8 @@ const FAMILIES: [(&str, &str); 3] = [
 ];
 const WRITERS: [&str; 3] = ["writes", "table", "transfers"];
 const READERS: [&str; 4] = ["auditor", "bookkeeper", "classic-group", "consumer-group"];
-/// Record ids are unique in a run. The first range is the queue's.
+/// Each client library gets its own range of this many record ids, so that ids are unique in a run.
+/// The first range belongs to the share group's topic.
 const IDS_PER_FAMILY: u64 = 1_000_000_000;
 
 #[derive(Debug)]
@@ -39,7 +41,7 @@ pub(super) struct Family {
 impl Family {
     pub(super) fn start_all(lab: &Lab, login: &Login) -> Result<Vec<Self>> {
         for (group, topic) in GROUPS {
-            // The clients' defaults.
+            // These timeouts, in milliseconds, are the client libraries' defaults.
             let happened = Membership::Subscribes {
                 topic: topic.into(),
                 session_timeout: 45e3,
@@ -113,7 +115,8 @@ impl Family {
         Ok(counts.collect())
     }
 
-    /// Tells the writers to send nothing more, and to wait for their outcomes.
+    /// Tells the writers to send nothing more, and to wait for the outcomes of the writes already
+    /// sent.
     pub(super) async fn stop_writers(&mut self) -> Result<()> {
         self.input.write_all(b"\n").await.context(self.name)
     }

@@ -1,4 +1,4 @@
-//! What the cluster holds after the writers have stopped.
+//! Reads the cluster's records and committed offsets after the soak test's writers have stopped.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::transfers::{Side, number_in};
 use kuorum_checks::checkers::FINAL;
 use kuorum_checks::history::{Booking, Event, Membership};
 
-/// Waits until each consumer group has committed its whole topic, and records those offsets.
+/// Waits until each consumer group has committed the end offsets of its topic, and records those
+/// offsets in the history.
 pub(super) async fn note_committed_offsets(lab: &Lab) -> Result<()> {
     for (partition, offset) in drained(lab, BOOKKEEPERS, ORDERS).await? {
         let consumed = Booking::Consumed {
@@ -61,7 +62,7 @@ async fn drained(lab: &Lab, group: &str, topic: &str) -> Result<Vec<(i32, i64)>>
     Ok(ends)
 }
 
-/// Each partition's high watermark.
+/// Returns the index and the high watermark of each partition of `topic`.
 async fn end_offsets(lab: &Lab, topic: &str) -> Result<Vec<(i32, i64)>> {
     let described = lab.admin.partitions(topic).await?;
     let partitions: Vec<_> = described
@@ -73,7 +74,7 @@ async fn end_offsets(lab: &Lab, topic: &str) -> Result<Vec<(i32, i64)>> {
     Ok(ends.iter().map(|(at, end)| (at.partition, *end)).collect())
 }
 
-/// Reads the transactional topics, the table and the dead letters into the history.
+/// Reads the transactional topics, the compacted topic and the dead-letter topic into the history.
 pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
     queue::note_letters(lab).await?;
     for topic in [ACCOUNTS, LEDGER] {
@@ -102,7 +103,8 @@ pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// Reads up to the high watermarks, so a transaction that stays open is an error.
+/// Reads `topic` with `read_committed` up to its high watermarks. Fails if a transaction stays
+/// open, because the read then cannot reach them.
 pub(super) async fn read_committed(lab: &Lab, topic: &str) -> Result<Vec<ConsumerRecord>> {
     let config = lab.bootstrap().consumer()?;
     let mut consumer = Consumer::new(config.with("isolation.level", "read_committed")?);
@@ -130,8 +132,8 @@ pub(super) async fn read_committed(lab: &Lab, topic: &str) -> Result<Vec<Consume
     Ok(records)
 }
 
-/// Waits until no replica has the tiered topic's first records, so that its final read needs the
-/// archive.
+/// Waits until no replica has the tiered topic's first records on disk, so that the topic's final
+/// read must use the archive.
 pub(super) async fn wait_for_tiering(lab: &Lab) -> Result<()> {
     for partition in 0..PARTITIONS {
         eventually(async || {

@@ -1,4 +1,4 @@
-//! The lines that the applications print, and the events that they become.
+//! Parses the lines that the soak test's applications print, and turns them into history events.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use serde::Deserialize;
 use super::{ACCOUNTS, GROUPS, LEDGER, PARTITIONS, exceptions};
 use kuorum_checks::history::{Booking, Event, History, Membership, Outcome, Ownership};
 
-/// Times are in milliseconds since 1970, so that the events of different processes can be ordered.
+/// One line that an application printed. Its times are in milliseconds since 1970, so that the
+/// events of different processes can be ordered.
 #[derive(Deserialize)]
 struct Line {
     application: String,
@@ -30,22 +31,23 @@ enum Report {
         offset: Option<i64>,
         error: Option<String>,
     },
-    /// The outcome of a write to the table.
+    /// The outcome of a write to the compacted topic.
     Updated {
         key: String,
         id: u64,
         deletes: bool,
         error: Option<String>,
     },
-    /// A transfer begins, which the application means to commit or to abort.
+    /// A transfer's transaction begins. `commits` says whether the application means to commit or
+    /// to abort it.
     Began { id: u64, commits: bool },
     /// The client confirmed the transfer's commit or abort.
     Ended { id: u64, committed: bool },
-    /// An error makes the application abort.
+    /// An error forced the application to abort its transaction.
     ForcedAbort { error: String },
-    /// A bookkeeper committed.
+    /// A bookkeeper (a read-process-write loop) committed a transaction.
     Booked,
-    /// An auditor received one side of a transfer.
+    /// An auditor (a `read_committed` consumer) received the debit or the credit of a transfer.
     Audited {
         partition: i32,
         offset: i64,
@@ -66,9 +68,10 @@ enum Report {
     },
     /// A member is about to close its consumer.
     Leaves,
-    /// The application starts again with new clients. `began` is when its open transaction did.
+    /// A fatal error made the application start again with new clients. `began` is the start time
+    /// of its open transaction, if it had one.
     Fatal { error: String, began: Option<f64> },
-    /// A writer has all its outcomes.
+    /// A writer has stopped, and has reported the outcome of every write.
     Stopped,
 }
 
@@ -83,14 +86,16 @@ impl Report {
     }
 }
 
-/// Records one family's lines in the history, and keeps its applications' state.
+/// Records in the history the lines that one client library's applications print, and tracks the
+/// state of those applications.
 #[derive(Debug)]
 pub(super) struct Recorder {
     family: &'static str,
     history: History,
-    /// When the history began.
+    /// The wall-clock time at which the history began.
     wall: f64,
-    /// The open transfer, and its outcome if the client never confirms one.
+    /// The id of the transfer whose transaction is open, and the outcome to record if the client
+    /// never confirms a commit or an abort.
     transfer: Option<(u64, Outcome)>,
     pub successes: HashMap<String, u64>,
     pub stopped: HashSet<String>,

@@ -1,5 +1,5 @@
-//! The documented worker and a Java one, with handlers that crash, hang, run slowly and lose their
-//! database. No operator helps.
+//! Runs the share-group worker from `docs/ordering.md` and a Java equivalent. Their record handlers
+//! crash, hang, run slowly and lose their database, and no operator intervenes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +12,10 @@ use super::{Lab, Mutation, NOTHING, Needs, Scenario};
 use crate::chaos::bank::{Bank, POISON, printed};
 
 const KEYS: usize = 120;
-/// Twenty such calls take twice as long as a lock.
+/// The duration of a slow database call. Twenty slow calls take twice as long as a record's
+/// acquisition lock lasts.
 const SLOW_CALL: Duration = Duration::from_millis(400);
-/// A record that crashes its worker restarts a JVM up to five times.
+/// The timeout is long because a record that crashes its worker causes up to five JVM restarts.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) const FAILING_WORKERS: Scenario = Scenario {
@@ -36,7 +37,7 @@ pub(super) const FAILING_WORKERS: Scenario = Scenario {
     run: |lab| Box::pin(failing_workers(lab)),
 };
 
-/// Writes the records, and knows what must become of them.
+/// Writes the scenario's records, and tracks which must be booked and which keys must be blocked.
 struct Ledger {
     producer: Producer,
     rounds: i64,
@@ -133,7 +134,8 @@ async fn progress(lab: &Lab) -> Result<Vec<ShareProgress>> {
 }
 
 impl Ledger {
-    /// Writes one record for each key. Its amount is the round's number, unless `bad` has another.
+    /// Writes one record for each key. A record's amount is the round's number, unless `bad` gives
+    /// another amount for that key's number.
     async fn write(&mut self, bad: &[(usize, &str)]) -> Result<()> {
         self.rounds += 1;
         let mut sent = Vec::new();
@@ -161,7 +163,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Waits until exactly the good records are booked, and exactly the bad ones are blocked.
+    /// Waits until the database has booked exactly the expected records, and the share group has
+    /// blocked exactly the records that no worker can handle.
     async fn settle(&self, lab: &Lab, bank: &Bank) -> Result<()> {
         let is_settled = async || {
             let records = progress(lab)

@@ -248,7 +248,8 @@ impl Bookkeeping<'_> {
     /// Nobody takes its place meanwhile, and it must not take its own sleep for its members'
     /// silence.
     async fn the_coordinator_naps(&mut self) -> Result<()> {
-        // A member that waits in a rebalance cannot expire, so a pause then would prove nothing.
+        // Let any rebalance finish first. A member's session cannot expire while it waits in a
+        // rebalance, so pausing the coordinator then would prove nothing.
         self.is_complete().await?;
         let coordinator = Process::Broker(self.coordinator().await?);
         self.lab.faults.pause(coordinator)?;

@@ -1,4 +1,5 @@
-//! Responses that Kafka may give, but after which a client loses records, repeats them or aborts.
+//! Scenarios about broker responses that the Kafka protocol allows, but that make a producer lose
+//! records, write them twice or abort its transaction.
 //!
 //! Each scenario forces one order of events. Frozen followers and withheld responses stand in for
 //! slow disks and links, so that the order does not depend on the machine's speed.
@@ -29,7 +30,7 @@ const NEEDS: Needs = Needs {
     stock_clients: &["librdkafka"],
     ..HOSTS
 };
-/// A broker that is frozen or cut off stays in the ISR.
+/// The timeouts are long, so that a broker that is frozen or cut off stays in the ISR.
 const SETTINGS: &str = "broker.session.timeout.ms=30000 replica.lag.time.max.ms=30000 \
     transaction.state.log.num.partitions=1";
 
@@ -90,7 +91,8 @@ pub(super) const LATE_FIRST_BATCH: Scenario = Scenario {
     guards: "a producer's first batch is not overtaken",
     without: "the later batches are stored, and the first ones fail",
     fails_without: &[Mutation::NewLeaderReportsGaps],
-    // The frozen leader must be fenced before the client's requests time out.
+    // Keep the default timeouts, because the frozen leader must be fenced before the client's
+    // requests time out.
     set: "",
     run: |lab| Box::pin(late_first_batch(lab)),
     ..LATE_RETRIES
@@ -110,7 +112,8 @@ pub(super) const ROUTINE_OPERATIONS: Scenario = Scenario {
 
 async fn abort_while_unanswered(lab: &Lab) -> Result<()> {
     lab.accounts(ACCOUNTS, 2).await?;
-    // With this backoff, the abort comes before the retry.
+    // The long backoff lets the scenario abort the transaction before the producer retries its
+    // failed batch.
     let backoff = ["retry.backoff.ms=1000", TRANSACTIONAL];
     let mut producer = ScriptedProducer::start(lab, &backoff)?;
     producer.run("init").await?;
@@ -151,8 +154,9 @@ async fn behind_a_refused_batch(lab: &Lab) -> Result<()> {
     lab.faults.cut(1, CLIENTS_HOST)?;
     write(&mut producer, AUDIT, 1).await?;
     lab.faults.start(Broker(2))?;
-    // Waiting for controller 1 to time out would take too long: the client sends a Metadata request
-    // every second, and has only five requests in flight.
+    // Leave out controller 1, whose host is cut off from the clients. Waiting for it to time out
+    // would take too long: the producer sends a Metadata request every second, and allows only five
+    // requests in flight.
     let reachable = Admin::new(lab.admin.controllers().split_off(1))?;
     let is_back = async || Ok(reachable.partition(AUDIT, 0).await?.isr.len() == 2);
     lab.until("broker 2 is in sync", is_back).await?;
@@ -195,7 +199,8 @@ async fn late_retries(lab: &Lab) -> Result<()> {
     lab.add_broker().await?;
     lab.quiet_topic(PAYMENTS, 1, 3, &[]).await?;
     place(lab, (PAYMENTS, 0), &[4, 1, 2]).await?;
-    // Each record is a batch, and the client learns of the new leader without an error.
+    // `batch.size=0` puts each record in its own batch. Frequent metadata refreshes tell the client
+    // of the new leader before any request fails.
     let settings = ["batch.size=0", "metadata.max.age.ms=1000"];
     let mut producer = ScriptedProducer::start_on("java", lab, &settings)?;
     queue(&mut producer, PAYMENTS, 0..1).await?;
@@ -225,13 +230,15 @@ async fn late_first_batch(lab: &Lab) -> Result<()> {
         "delivery.timeout.ms=40000",
     ];
     let mut producer = ScriptedProducer::start_on("java", lab, &settings)?;
-    // A batch gets its sequence only once the client is connected to the leader.
+    // Connect to the leader first by writing one record. The client assigns a batch's sequence
+    // number only once it is connected to the leader.
     queue(&mut producer, REFUNDS, 0..1).await?;
     producer.run("flush").await?;
 
     producer.run(&format!("open {PAYMENTS}")).await?;
     lab.faults.pause(Broker(4))?;
-    // Five requests fill the connection, so the rest wait for the next leader.
+    // Only five requests can be in flight to the frozen leader, so the remaining batches wait for
+    // the next leader.
     queue(&mut producer, PAYMENTS, 0..8).await?;
     let flushed = flush(lab, producer, &[(REFUNDS, 1), (PAYMENTS, 8)]).await;
     lab.faults.resume(Broker(4))?;
@@ -289,8 +296,9 @@ async fn routine_operations(lab: &Lab) -> Result<()> {
     last_transfer(lab, &mut producer, id).await
 }
 
-/// Sends the debit to partition 0 and the credit to partition 1. They are only counted: the
-/// checkers add up amounts within each partition, so the amount is zero.
+/// Begins a transaction, and sends a debit to partition 0 and a credit to partition 1. Both amounts
+/// are zero, because the checkers add up amounts within each partition. The two records are
+/// therefore only counted.
 async fn begin_transfer(producer: &mut ScriptedProducer, id: u64) -> Result<()> {
     producer.run("begin").await?;
     for (partition, account) in [(1, "credited"), (0, "debited")] {
@@ -304,7 +312,8 @@ async fn begin_transfer(producer: &mut ScriptedProducer, id: u64) -> Result<()> 
     Ok(())
 }
 
-/// Commits a transfer, and waits until it and so all earlier ones have been read.
+/// Commits a transfer, and waits until it has been read. All earlier transfers have then been read
+/// too.
 async fn last_transfer(lab: &Lab, producer: &mut ScriptedProducer, id: u64) -> Result<()> {
     begin_transfer(producer, id).await?;
     producer.run("commit").await?;
@@ -313,7 +322,8 @@ async fn last_transfer(lab: &Lab, producer: &mut ScriptedProducer, id: u64) -> R
     lab.until("the last transfer is read", is_read).await
 }
 
-/// Commits transfers from `first` on until `operations` end. Returns the next transfer's id.
+/// Commits transfers, with ids counting from `first`, until the future `operations` completes.
+/// Returns the next unused id.
 async fn transfer_during(
     lab: &Lab,
     mut producer: ScriptedProducer,
@@ -337,7 +347,8 @@ async fn transfer_during(
     Ok((producer, next))
 }
 
-/// Creates both topics on these replicas. Returns a producer that has written record 0 to each.
+/// Creates the topics `AUDIT` and `PAYMENTS` on the given replicas. Returns a producer that has
+/// written record 0 to each topic.
 async fn two_topics(lab: &Lab, audit: &[i32], payments: &[i32]) -> Result<ScriptedProducer> {
     lab.add_broker().await?;
     for (topic, replicas) in [(AUDIT, audit), (PAYMENTS, payments)] {
@@ -346,7 +357,8 @@ async fn two_topics(lab: &Lab, audit: &[i32], payments: &[i32]) -> Result<Script
         lab.quiet_topic(topic, 1, factor, &in_sync).await?;
         place(lab, (topic, 0), replicas).await?;
     }
-    // It can then get metadata while its partitions' leader is silent.
+    // Make the producer connect to every broker, so that it can get metadata while its partitions'
+    // leader is silent.
     let mut producer = ScriptedProducer::start(lab, &["enable.sparse.connections=false"])?;
     write(&mut producer, AUDIT, 0).await?;
     write(&mut producer, PAYMENTS, 0).await?;
@@ -354,7 +366,7 @@ async fn two_topics(lab: &Lab, audit: &[i32], payments: &[i32]) -> Result<Script
     Ok(producer)
 }
 
-/// Returns the id of the record that has this sequence in its topic.
+/// Returns the id of the record that has the sequence number `sequence` in `topic`.
 fn id_of(topic: &str, sequence: u64) -> u64 {
     sequence + if topic == PAYMENTS { 100 } else { 0 }
 }
@@ -374,12 +386,14 @@ async fn write(producer: &mut ScriptedProducer, topic: &str, sequence: u64) -> R
     producer.expect(&sent).await
 }
 
-/// Matches the line that librdkafka logs when a batch has failed, just before it requeues it.
+/// Returns a regular expression for the line that librdkafka logs just before it requeues a failed
+/// batch.
 fn failure(topic: &str, sequence: i32) -> String {
     format!(r"{topic} \[0\]: MessageSet .*BaseSeq {sequence}\) encountered error")
 }
 
-/// Notes each record as delivered at the offset that equals its sequence, which the checkers verify.
+/// Flushes the producer, and records in the history that each record was delivered at the offset
+/// equal to its sequence number. The checkers later verify those offsets.
 async fn flush(lab: &Lab, mut producer: ScriptedProducer, counts: &[(&str, u32)]) -> Result<()> {
     producer.run("flush").await?;
     for &(topic, count) in counts {
@@ -409,7 +423,7 @@ async fn assign(lab: &Lab, (topic, index): (&str, i32), replicas: &[i32]) -> Res
     .await
 }
 
-/// Moves a partition to these replicas, and makes the first its leader.
+/// Moves a partition to `replicas`, and makes the first replica its leader.
 async fn place(lab: &Lab, (topic, index): (&str, i32), replicas: &[i32]) -> Result<()> {
     assign(lab, (topic, index), replicas).await?;
     lab.until("the first replica leads", async || {

@@ -19,13 +19,15 @@ use crate::cluster::Process;
 const TOPIC: &str = "events";
 const OFFSETS: &str = "__consumer_offsets";
 const NODES: [i32; 3] = [1, 2, 3];
-/// Longer than the reconnections that directly follow a broker's death.
+/// How long to wait after killing a broker, so that the reconnections that directly follow its
+/// death are over.
 const EARLY_WAKING: Duration = Duration::from_secs(3);
 const LIBRDKAFKA: Needs = Needs {
     stock_clients: &["librdkafka"],
     ..NOTHING
 };
-/// One broker coordinates all groups, and each coordinates some transactions.
+/// With these partition counts, one broker coordinates all groups, and every broker coordinates
+/// some transactions.
 const SETTINGS: &str = "offsets.topic.num.partitions=1 transaction.state.log.num.partitions=3 \
     group.consumer.min.heartbeat.interval.ms=500 group.consumer.heartbeat.interval.ms=500";
 
@@ -79,7 +81,8 @@ async fn slow_election(lab: &Lab) -> Result<()> {
     pause(lab, &controllers)?;
     lab.faults.kill_now(leader, ready)?;
     let election = async {
-        // Longer than Metadata waits for a new leader.
+        // Delay the election for longer than a broker holds back a Metadata response while it waits
+        // for a new leader.
         sleep(Duration::from_millis(1500)).await;
         resume(lab, &controllers)
     };
@@ -98,7 +101,8 @@ async fn all_brokers_frozen(lab: &Lab) -> Result<()> {
             Ok((brokers.iter()).all(|broker| broker.state == BrokerState::Fenced))
         })
         .await?;
-        // Without a quorum they stay fenced, which otherwise lasts only milliseconds.
+        // Pause the standby controllers, so that the resumed brokers stay fenced for lack of a
+        // quorum. Otherwise they would be unfenced within milliseconds.
         let active = lab.admin.active_controller().await?;
         let standbys = NODES.into_iter().filter(|id| *id != active);
         let standbys: Vec<_> = standbys.map(Process::Controller).collect();
@@ -118,7 +122,8 @@ async fn group_coordinator_dies(lab: &Lab) -> Result<()> {
     move_offsets(lab, &[id]).await?;
     lab.faults.kill(Process::Broker(id))?;
     producers.step("they send their offsets").await?;
-    // The first disconnections come too early, because there is no coordinator to find.
+    // Let the producers' first disconnections pass. They wake the producers too early, while there
+    // is no group coordinator to find.
     sleep(EARLY_WAKING).await;
     lab.step("a transaction coordinator dies while they wait");
     let other = Process::Broker(id % 3 + 1);
@@ -189,7 +194,7 @@ fn resume(lab: &Lab, processes: &[Process]) -> Result<()> {
     (processes.iter()).try_for_each(|process| lab.faults.resume(*process))
 }
 
-/// An application of `stale_state.py`.
+/// A running client application from `stale_state.py`, which the scenario advances step by step.
 struct Application<'a> {
     lab: &'a Lab,
     child: Child,

@@ -1,4 +1,5 @@
-//! Collects what health reports during the soak, and finds the codes that no fault explains.
+//! Collects the health report's findings during the soak test, and picks out the finding codes that
+//! no injected fault explains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,18 +14,21 @@ use crate::cluster::Process;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether `code`, with the text `sample`, can be true during or just after `round`.
+/// Whether a health finding with `code` and the text `sample` is expected during or just after
+/// `round`.
 fn explains(round: &Round, code: &str, sample: &str) -> bool {
     let has_any = |kinds: &[FaultKind]| kinds.iter().any(|kind| round.has(*kind));
     let node_is_away =
         has_any(&[Kill, Freeze, PowerCut, CutLinks, Wipe]) || round.operation == Operation::Roll;
     match code {
-        // The setup, and states that any change of leaders or replicas passes through.
+        // The test setup causes `OPEN_LISTENERS`. Any change of leaders or replicas briefly causes
+        // the other three codes.
         "OPEN_LISTENERS"
         | "SHARE_GROUPS_UNKNOWN"
         | "UNDER_REPLICATED_PARTITIONS"
         | "REPLICAS_COPYING" => true,
-        // Restore points and workers' acknowledgements wait for the followers.
+        // Under overload the followers lag, which delays the archive's restore points and the
+        // share-group workers' acknowledgements.
         "ARCHIVE_BEHIND" | "SHARE_LOCKS_EXPIRING" if round.overload.is_some() => true,
         "NO_ACTIVE_CONTROLLER"
         | "CONTROLLERS_UNREACHABLE"
@@ -50,7 +54,8 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         | "REPLICATION_STALLED"
         | "ADVERTISED_ADDRESS_UNREACHABLE"
         | "NEW_CONNECTIONS_FAIL" => has_any(&[CutLinks, Freeze]),
-        // A worker can wait for a broker that is away until its other locks have expired.
+        // While a share-group worker waits for a broker that is down, its locks on other records
+        // can expire.
         "SHARE_LOCKS_EXPIRING" => node_is_away,
         "VOTERS_REPLACED" | "NOT_A_VOTER" | "VOTER_JOINING" | "OFFLINE_LOG_DIRECTORIES" => {
             has_any(&[Wipe])
@@ -58,7 +63,8 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
         // `quorum replace` removes the old voter before it adds the new one.
         "EVEN_VOTERS" => (round.faults.iter())
             .any(|fault| fault.kind == Wipe && matches!(fault.targets[0], Process::Controller(_))),
-        // An upload reads the log, and commits through the active controller.
+        // An upload to the archive reads the log and commits through the active controller, so a
+        // damaged log or a missing node can make it fail.
         "ARCHIVE_PARTITIONS_FAILING" => node_is_away || has_any(&[FlipBit]),
         "DAMAGED_LOGS" => has_any(&[FlipBit]),
         "FILES_SET_ASIDE" | "FILES_REBUILT" => has_any(&[FlipBit, PowerCut]),
@@ -66,19 +72,21 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
     }
 }
 
-/// Whether a finding only describes the workload. The members of two groups rejoin about once a
-/// minute each, which health rightly reports once their coordinator has stayed for long enough.
+/// Whether the workload causes this health finding deliberately. The members of two consumer groups
+/// each rejoin about once a minute. The health report lists such a group once one coordinator has
+/// counted ten rebalances of it.
 pub(super) fn is_intended(code: &str, sample: &[String]) -> bool {
     let rejoins = |item: &String| item.contains("-group (it has rebalanced ten times");
     code == "STUCK_GROUPS" && !sample.is_empty() && sample.iter().all(rejoins)
 }
 
-/// Polls health until it is dropped.
+/// Polls the cluster's health report until this value is dropped.
 #[derive(Debug)]
 pub(super) struct HealthWatch {
-    /// The first text of each code that was reported in this round.
+    /// Each finding code that was reported in this round, with the text of its first report.
     reported: Arc<Mutex<BTreeMap<String, String>>>,
-    /// Codes of the previous round. Notes can outlast their cause.
+    /// The finding codes of the previous round. They are still accepted, because a note in the
+    /// health report can outlast its cause.
     previous: BTreeSet<String>,
     _task: JoinSet<()>,
 }
@@ -90,7 +98,7 @@ impl HealthWatch {
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {
-                // No controller responds during some faults.
+                // Ignore errors, because during some faults no controller responds.
                 if let Ok(health) = admin.health().await {
                     let problems =
                         (health.reasons.into_iter()).map(|reason| (reason.code, reason.sample));
@@ -120,7 +128,8 @@ impl HealthWatch {
         self.previous.insert(code.to_owned());
     }
 
-    /// Ends a round, and describes the codes that it raised without a cause.
+    /// Ends a round, and describes the health findings that appeared in it although nothing in the
+    /// round explains them.
     pub(super) fn false_reports(&mut self, round: &Round) -> Vec<String> {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let unexplained = (reported.iter())

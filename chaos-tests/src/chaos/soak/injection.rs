@@ -1,4 +1,5 @@
-//! Injects and heals one fault of the schedule. Each blocks a thread of its own, so that they overlap.
+//! Injects one scheduled fault and later ends it. Each fault blocks a thread of its own, so that
+//! faults can overlap.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -17,7 +18,7 @@ use super::schedule::{BROKERS, Fault, FaultKind};
 use crate::chaos::lab::Lab;
 use crate::cluster::Process;
 
-/// Returns the topic in which a bit was flipped, if any.
+/// Injects `fault` and later ends it. Returns the topic in which a bit was flipped, if any.
 pub(super) fn inject(
     lab: &Lab,
     fault: &Fault,
@@ -43,7 +44,8 @@ pub(super) fn inject(
                 .try_for_each(|target| faults.resume(*target))?;
         }
         FaultKind::PowerCut => {
-            // Undoing the unsynced writes takes seconds, during which the processes are down too.
+            // Simulating the power cut takes seconds, because unsynced writes must be undone. Count
+            // that time as part of the outage.
             let start = Instant::now();
             faults.cut_power(targets, fault.seed)?;
             sleep(fault.duration.saturating_sub(start.elapsed()));
@@ -108,7 +110,7 @@ fn flip_a_bit(
                 return Ok(topic);
             }
             Ok(None) => {}
-            // Retention, compaction or a move has just removed the file.
+            // Retention, compaction or a reassignment has just removed the file.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error.into()),
         }
@@ -116,7 +118,8 @@ fn flip_a_bit(
     bail!("broker {broker} has no records to damage")
 }
 
-/// Writes a single byte, because the broker may be appending to the file.
+/// Flips a bit in a segment of `log`. Only the changed byte is written back, because the broker may
+/// be appending to the file.
 fn flip_in_log(log: &Path, rng: &mut StdRng) -> io::Result<Option<String>> {
     let files = fs::read_dir(log)?.flatten().map(|entry| entry.path());
     let segments = files.filter(|path| path.extension().is_some_and(|ending| ending == "log"));

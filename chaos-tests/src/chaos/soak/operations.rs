@@ -18,12 +18,13 @@ use crate::chaos::applications::Applications;
 use crate::chaos::lab::Lab;
 use crate::cluster::Process;
 
-/// How long a drain or a temporary topic lasts.
+/// How long a broker stays drained, and how long a temporary topic exists.
 const HOLD_TIME: Duration = Duration::from_secs(4);
-/// Every such round uses this name again.
+/// Every round that creates and deletes a topic reuses this name.
 const TEMPORARY_TOPIC: &str = "temporary";
 
-/// The applications' topics, and those of their coordinators.
+/// Returns the applications' topics, and the internal topics in which coordinators keep their
+/// state.
 pub(super) fn topics(applications: &Applications) -> Vec<&'static str> {
     let mut topics = applications.topics();
     topics.extend([
@@ -55,7 +56,7 @@ pub(super) async fn operate(lab: &Lab, round: &Round, applications: &Application
     }
 }
 
-/// Follows the runbook for what the cluster does not repair by itself.
+/// Follows the runbook for the faults of `round` that the cluster does not repair by itself.
 pub(super) async fn apply_remedies(lab: &Lab, round: &Round) -> Result<()> {
     for fault in &round.faults {
         if let (FaultKind::Wipe, Process::Controller(id)) = (fault.kind, fault.targets[0]) {
@@ -67,8 +68,9 @@ pub(super) async fn apply_remedies(lab: &Lab, round: &Round) -> Result<()> {
     Ok(())
 }
 
-/// Whether an outage since `since` outlasted `leader.election.replica.wait.ms`, so that a restarted
-/// replica was elected without a second one. The schedule's outages do so only on a busy machine.
+/// Whether, after the time `since`, a restarted replica was elected leader because no second
+/// replica returned within `leader.election.replica.wait.ms`. The scheduled outages last that long
+/// only on a busy machine.
 pub(super) async fn has_replica_led_alone(lab: &Lab, since: SystemTime) -> Result<bool> {
     let since_ms = i64::try_from(since.duration_since(UNIX_EPOCH)?.as_millis())?;
     let newest = "/api/v1/events?type=leader_changed&order=desc&page_size=1000";
@@ -77,7 +79,8 @@ pub(super) async fn has_replica_led_alone(lab: &Lab, since: SystemTime) -> Resul
         .any(|event| event.at_ms >= since_ms && event.cause == "no other replica has returned"))
 }
 
-/// Deletes the salvaged records without replaying them, so the checkers fail if one was acknowledged.
+/// Deletes the salvage (truncated records that brokers have saved) without writing it back to its
+/// topics. The checkers therefore fail if it held an acknowledged record.
 pub(super) async fn delete_salvage(lab: &Lab) -> Result<()> {
     let salvage: SalvagePage = lab.admin.get("/api/v1/salvage").await?;
     for item in salvage.items {
@@ -112,7 +115,8 @@ async fn roll(lab: &Lab, round: &Round) -> Result<()> {
     Ok(())
 }
 
-/// Gives one partition of each topic three random brokers, which keeps two of its replicas.
+/// Reassigns one partition of each topic to three random brokers. With four brokers in the cluster,
+/// at least two of the partition's replicas stay in place.
 async fn move_replicas(lab: &Lab, topics: &[&str], rng: &mut StdRng) -> Result<()> {
     for topic in topics {
         let mut brokers = BROKERS;
@@ -140,7 +144,8 @@ async fn move_replicas(lab: &Lab, topics: &[&str], rng: &mut StdRng) -> Result<(
 }
 
 async fn create_and_delete_topic(lab: &Lab) -> Result<()> {
-    // An attempt whose response was lost may have taken effect.
+    // Treat the error `code` as success, because an earlier attempt whose response was lost may
+    // have taken effect.
     let unless = |result: Result<()>, code| match result {
         Err(error) if error.to_string().contains(code) => Ok(()),
         result => result,

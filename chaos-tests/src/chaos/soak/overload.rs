@@ -9,9 +9,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::chaos::applications::Applications;
 use crate::chaos::lab::Lab;
 
-/// What each broker can send to its followers. A burst needs about three times as much.
+/// The bandwidth from each broker to its followers. A burst of writes needs about three times as
+/// much.
 const BITS_PER_SECOND: u64 = 1_000_000;
-/// The links are limited for this many times the length of the burst.
+/// The bandwidth limit lasts this many times as long as the burst of writes.
 const LIMIT_FACTOR: u32 = 4;
 
 /// Writes a burst over limited links, and then runs `operation` while the followers are behind.

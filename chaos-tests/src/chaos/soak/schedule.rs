@@ -1,4 +1,4 @@
-//! The soak's rounds, which depend only on the seed.
+//! Generates the soak test's rounds, which depend only on the seed.
 //!
 //! Invariant: a round destroys data on at most one node, and its faults hit different hosts.
 
@@ -13,13 +13,13 @@ use rand::{RngExt, SeedableRng};
 use crate::cluster::Process;
 
 pub(super) const BROKERS: [i32; 4] = [1, 2, 3, 4];
-/// Each shares a host with the broker of the same id.
+/// The controllers' ids. Each controller shares a host with the broker of the same id.
 pub(super) const CONTROLLERS: [i32; 3] = [1, 2, 3];
-/// One round in so many has no fault, so that the operation alone is judged.
+/// One in this many rounds has no fault, so that the operator's action is tested by itself.
 const ROUTINE_EVERY: usize = 4;
-/// A round of overload follows so many others.
+/// The number of ordinary rounds between two rounds of overload.
 const OVERLOAD_AFTER: u64 = 5;
-/// The seconds of a burst. After the longer ones, followers leave the ISR.
+/// The possible lengths of a burst of writes. The longer bursts make followers leave the ISR.
 const BURST_SECONDS: RangeInclusive<u64> = 5..=15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +53,11 @@ impl FaultKind {
 pub(super) struct Fault {
     pub kind: FaultKind,
     pub targets: Vec<Process>,
-    /// From the start of the round.
+    /// The time from the start of the round to the start of the fault.
     pub delay: Duration,
     pub duration: Duration,
-    /// Selects the links, the bit or the writes that are lost.
+    /// The random seed that selects which links are cut, which bit is flipped or which writes are
+    /// lost.
     pub seed: u64,
 }
 
@@ -88,7 +89,7 @@ pub(super) struct Round {
     /// How long producers write faster than the brokers can replicate. The operation follows the
     /// burst, and such a round has no faults.
     pub overload: Option<Duration>,
-    /// Selects the operation's partitions and brokers.
+    /// The random seed that selects the operation's partitions and brokers.
     pub seed: u64,
 }
 
@@ -102,8 +103,9 @@ impl Round {
         self.faults.is_empty() && self.overload.is_none()
     }
 
-    /// Whether a leader may die, be cut off or find its log damaged, and so be replaced before its
-    /// followers have all of its records. Without controllers, a broker stops without a successor.
+    /// Whether this round may replace a leader before its followers have all of its records. That
+    /// can happen if the leader dies, is cut off or finds its log damaged. It can also happen if a
+    /// broker shuts down while no controller can elect a successor.
     pub(super) fn may_lose_a_leader(&self) -> bool {
         let is_broker = |process: &Process| matches!(process, Process::Broker(_));
         self.faults.iter().any(|fault| {
@@ -116,7 +118,8 @@ impl Round {
     pub(super) fn may_stop(&self, process: Process) -> bool {
         let is_controller = |process| matches!(process, Process::Controller(_));
         self.faults.iter().all(|fault| {
-            // docs/quorum.md forbids restarting controllers until a wiped one is replaced.
+            // docs/quorum.md forbids restarting any controller until a controller whose disk was
+            // wiped has been replaced.
             let lacks_voter = fault.kind == FaultKind::Wipe && is_controller(fault.targets[0]);
             let shares_host = (fault.targets.iter()).any(|target| target.id() == process.id());
             !(shares_host || lacks_voter && is_controller(process))
@@ -139,7 +142,8 @@ impl fmt::Display for Round {
     }
 }
 
-/// An endless sequence of rounds. Kinds are drawn without replacement, so that short runs vary too.
+/// An endless sequence of rounds. The kinds of fault and operation are drawn without replacement,
+/// so that even a short run covers many kinds.
 #[derive(Debug)]
 pub(super) struct Schedule {
     rng: StdRng,
@@ -147,7 +151,7 @@ pub(super) struct Schedule {
     kinds: Vec<FaultKind>,
     unused_faults: Vec<FaultKind>,
     unused_operations: Vec<Operation>,
-    /// Rounds of overload have their own random numbers, and are not counted in `rounds`.
+    /// The random source for rounds of overload, which are not counted in `rounds`.
     overload_rng: StdRng,
     rounds_until_overload: u64,
     unused_under_overload: Vec<Operation>,
@@ -162,7 +166,8 @@ impl Schedule {
             unused_faults: Vec::new(),
             unused_operations: Vec::new(),
             overload_rng: StdRng::seed_from_u64(!seed),
-            // Seed 1 has its first overload last, and seed 2 begins with it.
+            // The offset makes seed 1 run `OVERLOAD_AFTER` ordinary rounds before its first
+            // overload, and makes seed 2 begin with an overload.
             rounds_until_overload: seed.wrapping_add(OVERLOAD_AFTER - 1) % (OVERLOAD_AFTER + 1),
             unused_under_overload: Vec::new(),
         }
@@ -203,7 +208,8 @@ impl Schedule {
         let rng = &mut self.overload_rng;
         let operation = draw(&mut self.unused_under_overload, &Operation::ALL, rng);
         let seconds = match operation {
-            // A shutdown waits for the followers only until `controlled.shutdown.timeout.ms`.
+            // Use the shortest burst before a rolling restart, because a stopping broker waits for
+            // lagging followers only until `controlled.shutdown.timeout.ms`.
             Operation::Roll => *BURST_SECONDS.start(),
             _ => rng.random_range(BURST_SECONDS),
         };
@@ -215,7 +221,8 @@ impl Schedule {
         }
     }
 
-    /// Returns `None` if no fault of this kind fits beside those of `round`.
+    /// Draws a fault of `kind`. Returns `None` if no such fault can be combined with the faults
+    /// already in `round`.
     fn fault(&mut self, kind: FaultKind, round: &Round) -> Option<Fault> {
         let destroys_data = round.faults.iter().any(|fault| fault.kind.destroys_data());
         if round.has(kind) || destroys_data && kind.destroys_data() {

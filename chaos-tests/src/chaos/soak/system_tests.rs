@@ -13,12 +13,13 @@ use tokio::time::timeout;
 use crate::chaos::lab::Lab;
 use crate::chaos::stock;
 
-/// As `conformance/java/SystemTests.java` prints them.
+/// The programs' names, as `conformance/java/SystemTests.java` prints them.
 const PROGRAMS: [&str; 2] = ["StreamsSmokeTest", "TransactionalMessageCopier"];
-/// The driver waits 150 s for missing results before it says what is wrong.
+/// This must exceed the 150 s that Kafka's test driver waits for missing results before it reports
+/// what is wrong.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The process that runs both programs.
+/// The Java process that runs Kafka's `StreamsSmokeTest` and `TransactionalMessageCopier`.
 #[derive(Debug)]
 pub(super) struct SystemTests {
     child: Child,
@@ -34,7 +35,7 @@ impl SystemTests {
         let login = cluster.security_directory().join("admin.properties");
         let child = Command::new("java")
             .args(stock::JVM_OPTIONS)
-            // Kafka Streams keeps its state there.
+            // Kafka Streams keeps its state stores under `java.io.tmpdir`.
             .arg(format!(
                 "-Djava.io.tmpdir={}",
                 cluster.directory().display()
@@ -66,7 +67,8 @@ impl SystemTests {
         Ok(PROGRAMS.map(count).into())
     }
 
-    /// Ends the input, and waits for both verdicts.
+    /// Closes the Java process's stdin, and waits until both test programs have verified their
+    /// output.
     pub(super) async fn finish(mut self) -> Result<()> {
         drop(self.child.stdin.take());
         let ended = timeout(VERIFY_TIMEOUT, self.child.wait()).await;

@@ -141,7 +141,9 @@ pub(crate) async fn verify_topic(global: &Global, topic: &str) -> Result<(), Fai
     }
 }
 
-/// Waits until the replicas have their older records, or until a replica fails to download them.
+/// Waits until the replicas of restored topics have downloaded their older records from the
+/// archive. Fails if the archive stays unhealthy for more than `MAX_FAILING_POLLS` polls without
+/// progress.
 async fn await_refills(admin: &Admin) -> Result<(), Failure> {
     let (mut shown, mut failing_polls) = (0, 0);
     loop {

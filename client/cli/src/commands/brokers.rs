@@ -128,7 +128,7 @@ async fn set_draining(
 /// Returns the disk space that the brokers report. A failure is ignored, because the table's other
 /// columns are still useful.
 async fn disks(admin: &Admin) -> Vec<BrokerDisk> {
-    // The empty pattern leaves out the topics' sizes.
+    // The empty `topic` pattern matches no topic, so the response omits the topics' sizes.
     let sizes = admin.get_now::<Sizes>("/sizes?topic=").await;
     sizes.map(|sizes| sizes.disks).unwrap_or_default()
 }

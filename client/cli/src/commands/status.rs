@@ -95,7 +95,8 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     }
 }
 
-/// Prints each problem and note after an empty line, with its consequences beneath it.
+/// Prints each problem and note of the health report after an empty line. Findings that it causes
+/// are indented beneath it.
 pub(super) fn print_health(health: &Health) -> Result<(), Failure> {
     let begin = |caused_by: Option<&String>| match caused_by {
         Some(_) => Ok(("  therefore ", "    ")),

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::kafka_admin::{KafkaAdmin, check};
 use crate::output::{confirm_with, print_raw};
 
-/// The code that matches every value of a filter's field.
+/// The protocol code for "any" in a field of an ACL filter.
 const ANY: i8 = 1;
 
 #[derive(Debug, Args)]

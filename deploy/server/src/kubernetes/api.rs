@@ -61,7 +61,7 @@ impl Api {
 
 /// Returns the response's object, or `None` for one of the `expected` error statuses.
 async fn call(request: RequestBuilder, expected: &[u16]) -> Result<Option<Value>> {
-    // The kubelet renews the token, so it is read for each request.
+    // Read the token for each request, because the kubelet renews it.
     let token = fs::read_to_string(Path::new(SERVICE_ACCOUNT).join("token"));
     let token = token.context("the pod has no token")?;
     let request = request.header("authorization", format!("Bearer {}", token.trim()));

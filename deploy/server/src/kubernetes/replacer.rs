@@ -1,4 +1,5 @@
-//! The chart's pod replacer, which carries out what [`StatefulSet::repairs`] decides.
+//! The Helm chart's pod replacer, which deletes and creates pods as [`StatefulSet::repairs`]
+//! decides.
 //!
 //! Invariant: the replacer keeps no state, and pod names are unique, so the replacer may run beside
 //! Kubernetes' own controller and beside other copies of itself.
@@ -30,7 +31,8 @@ pub(super) async fn run(namespace: &str, sets: &[String]) -> Result<()> {
         core: format!("/api/v1/namespaces/{namespace}"),
         apps: format!("/apis/apps/v1/namespaces/{namespace}"),
     };
-    // Without access to the API server, the pod must fail instead of looking healthy.
+    // Read each `StatefulSet` once at startup, so that a replacer without access to the API server
+    // fails instead of looking healthy.
     for set in sets {
         replacer.read(set).await?;
     }
@@ -70,7 +72,8 @@ impl Replacer {
                     (ordinal, self.api.delete(&path(ordinal), &uid).await)
                 }
             };
-            // A pod that the API server refuses must not delay the replacement of the other pods.
+            // Only log the error, so that one pod that the API server refuses does not delay the
+            // replacement of the others.
             if let Err(error) = result {
                 tracing::warn!("cannot replace {}: {error:#}", set.pod_name(ordinal));
             }

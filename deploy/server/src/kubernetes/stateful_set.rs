@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 #[derive(Debug, PartialEq, Eq)]
 pub enum Repair {
     Create(u64),
-    /// The pod has ended, for example by an eviction, but still holds its name.
+    /// Delete a pod that has ended, for example by an eviction, but whose object still occupies the
+    /// pod's name.
     Delete {
         ordinal: u64,
         uid: String,
@@ -60,8 +61,8 @@ impl StatefulSet {
             .collect()
     }
 
-    /// Returns the name of the revision that a new pod gets. An operator can hold the lowest pods
-    /// back from an update with `partition`.
+    /// Returns the name of the revision that a new pod with `ordinal` gets. An operator can exclude
+    /// the lowest ordinals from an update with `rollingUpdate.partition`.
     pub fn revision_of(&self, ordinal: u64) -> Option<&str> {
         let partition = &self.0["spec"]["updateStrategy"]["rollingUpdate"]["partition"];
         match ordinal < self.ordinals().start + partition.as_u64().unwrap_or(0) {

@@ -1,4 +1,5 @@
-//! Called as `kuorum-broker` or `kuorum-controller`, `kuorum-server` is that program.
+//! Tests that `kuorum-server`, invoked through a link named `kuorum-broker` or `kuorum-controller`,
+//! behaves as the program of that name.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -28,7 +29,8 @@ http.listener=localhost:9112
 group.initial.rebalance.delay.ms=0
 log.dirs=";
 
-/// Creates both links, and their properties files, which have no `process.roles`.
+/// Creates a sandbox with the links `kuorum-broker` and `kuorum-controller`, and for each a
+/// properties file without `process.roles`.
 fn sandbox_with_links() -> Sandbox {
     let sandbox = Sandbox::new();
     for (role, settings) in [("controller", CONTROLLER), ("broker", BROKER)] {
@@ -41,8 +43,8 @@ fn sandbox_with_links() -> Sandbox {
     sandbox
 }
 
-/// Returns a command that runs a link, with environment variables that `kuorum-server` would act
-/// on.
+/// Returns a command that runs the link `kuorum-{role}`, with environment variables that
+/// `kuorum-server` would act on under its own name.
 fn link(sandbox: &Sandbox, role: &str) -> Command {
     let mut command = Command::new(sandbox.path(&format!("kuorum-{role}")));
     command

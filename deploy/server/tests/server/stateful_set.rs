@@ -1,4 +1,5 @@
-//! What the chart's pod replacer decides. `make chart-check` compares its pods with Kubernetes' own.
+//! Tests the decisions of the Helm chart's pod replacer. `make chart-check` compares the pods that
+//! the replacer builds with those that Kubernetes builds.
 
 use kuorum_server::kubernetes::stateful_set::{Repair, StatefulSet};
 use serde_json::{Value, json};

@@ -104,7 +104,8 @@ pub(in crate::faults) async fn run(
         cluster.node(broker).disk.has_links = !matches!(fault, ArchiveFault::NoHardLinks);
     }
     let settings: &[_] = match fault {
-        // The refills must take long enough to overlap.
+        // Throttle downloads from the archive, so that the downloads of the restored topics
+        // overlap.
         ArchiveFault::RefillsTooLarge => {
             &[("remote.log.manager.fetch.max.bytes.per.second", "20000")]
         }

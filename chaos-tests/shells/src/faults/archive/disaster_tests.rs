@@ -1,4 +1,4 @@
-//! Lost disks and operators' mistakes, which the restore points must survive.
+//! Tests that the archive's restore points survive lost disks and operators' mistakes.
 
 use std::time::Duration;
 

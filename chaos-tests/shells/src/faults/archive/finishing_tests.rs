@@ -1,4 +1,5 @@
-//! Restores that end with records on the replicas, and the checks that precede those restores.
+//! Tests of restores that end by downloading the records to the replicas, and of the checks that
+//! precede those restores.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use crate::cluster::{BROKERS, Machine, eventually};
 use crate::faults::operator::SETTLE;
 use crate::faults::setup::MACHINES;
 
-/// Creates the topic `t` with records in several chunks, and a few records that are in no chunk
-/// yet.
+/// Creates the topic `t` with records in several archive chunks, and a few records that are in no
+/// chunk yet.
 pub(super) async fn chunked(lab: &ArchiveLab) -> Result<Vec<(i64, String)>> {
     lab.operator.create_topic("t", &json!({})).await?;
     let mut written = lab.produce("t", 60).await?;

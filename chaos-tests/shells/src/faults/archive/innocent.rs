@@ -17,14 +17,15 @@ use crate::faults::workload::MAX_PAUSE;
 
 const LIVE: &str = "live";
 const RECORD_BYTES: usize = 3_000;
-/// The number of records in a restored topic. The free space holds one such topic, and most of a
-/// second.
+/// The number of records in a restored topic. `FREE_BYTES` is enough for one such topic, and most
+/// of a second topic.
 const RESTORED_RECORDS: usize = 20;
 const FREE_BYTES: u64 = 110_000;
-/// The number of records written to a live topic. These records fit on the disk beside one refill,
-/// but not beside several refills that stopped when space ran low.
+/// The number of records written to a topic that is not being restored. These records fit on the
+/// disk beside one restored topic's download, but not beside several downloads that stopped when
+/// space ran low.
 const LIVE_RECORDS: usize = 8;
-/// Long enough for several attempts of each refill.
+/// Long enough for several attempts to download each restored topic's older records.
 const REFILL_TIME: Duration = Duration::from_secs(10);
 const SPACE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -125,8 +126,8 @@ async fn limit_space(lab: &ArchiveLab) -> Result<()> {
     }
 }
 
-/// Returns the total size of the segments. Other files are left out, because they are large
-/// compared with these small logs.
+/// Returns the total size of the segment files under `dir`. Other files are not counted, because
+/// their size would dwarf the test's small logs.
 fn segment_bytes(dir: &SimDir) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in dir.list()? {

@@ -1,4 +1,4 @@
-//! Wall clocks that are days ahead for some seconds.
+//! Fault cases in which wall clocks are days ahead for a few seconds.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::faults::setup::MACHINES;
 use crate::faults::stale_settings::Endangered;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Longer than the default retention of records, offsets and salvage.
+/// The size of the clock jump. It exceeds the default retention of records, of committed offsets
+/// and of salvage (saved copies of truncated records).
 const JUMP_MS: i64 = 10 * 86_400_000;
 /// Long enough for every broker to compare its clock with the controllers' clocks, and then to
 /// apply retention and compaction.
@@ -26,17 +27,18 @@ const DELETED: &str = "deleted-by-mistake";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clocks {
     TwoControllers,
-    /// The clocks of two controllers and of the leader. The leader restarts meanwhile, and so
-    /// forgets the earlier time.
+    /// The clocks of two controllers and of the leading broker jump. The broker restarts during the
+    /// jump, and so forgets the earlier time.
     TwoControllersAndRestart,
-    /// The only controller, and the leader that shares its machine.
+    /// The clocks of the only controller and of the leading broker jump, because they share a
+    /// machine.
     SoleController,
     AllNodes,
 }
 
 impl Story<'_> {
-    /// Jumps the clocks past the topics' retention. The case's final read also checks the committed
-    /// offset of the group that has been idle since the baseline.
+    /// Moves the clocks ahead by more than the topics' retention. The read at the end of the case
+    /// also checks that an idle consumer group has kept its committed offset.
     pub(super) async fn clocks_and_retention(&self, clocks: Clocks) -> Result<()> {
         let topics = Endangered::create(self.lab, 7 * DAY).await?;
         self.jump(clocks).await?;
@@ -62,8 +64,8 @@ impl Story<'_> {
         check_kept().context("copy-stays")
     }
 
-    /// Jumps the clocks while salvage items exist. The items must survive, because the end of the
-    /// case replays them.
+    /// Moves the clocks ahead while salvage items (saved copies of truncated records) exist. The
+    /// items must survive, because the case ends by writing them back to their topics.
     pub(super) async fn clocks_and_salvage(&self) -> Result<()> {
         self.pause_leader(Followers::Lagging).await?;
         self.operator.wait_until_in_sync().await?;

@@ -19,7 +19,7 @@ use crate::faults::workload::{PAYMENTS, TRANSFERS};
 const SLOW_SYNC: Duration = Duration::from_secs(3);
 /// Longer than a broker takes to detect a hung or full disk and to react.
 const OUTAGE: Duration = Duration::from_secs(10);
-/// Longer than `log.retention.check.interval.ms`.
+/// How long the brokers lack file descriptors. This exceeds `log.retention.check.interval.ms`.
 const SHORTAGE: Duration = Duration::from_millis(2_500);
 const READ_ERRORS: Duration = Duration::from_secs(2);
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
@@ -32,7 +32,7 @@ pub(super) enum Copies {
     /// The partition's only replica.
     Last,
     All,
-    /// The leader, whose followers are seconds behind.
+    /// Only the leader's replica is unreadable, while its followers are seconds behind.
     LeaderWithBacklog,
 }
 

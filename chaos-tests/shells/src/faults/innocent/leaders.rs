@@ -1,5 +1,5 @@
-//! Harmless causes of lagging followers or a silent leader, in the network and in the operator's
-//! work.
+//! Fault cases in which followers lag or a leader is silent for a harmless reason, such as a slow
+//! network or an operator's action.
 
 use std::time::Duration;
 
@@ -22,16 +22,17 @@ use crate::firewall::Rule;
 /// overload the link.
 const LINK_RATE: u64 = 100_000;
 const OVERLOAD_RATE: u64 = 250_000;
-/// A burst of this length leaves the followers six seconds behind.
+/// A burst of writes at `OVERLOAD_RATE` for this long leaves the followers six seconds behind.
 const BURST: Duration = Duration::from_secs(4);
 /// An overload of this length leaves the followers behind for several times
 /// `replica.lag.time.max.ms`.
 const OVERLOAD: Duration = Duration::from_secs(18);
-/// Longer than a session.
+/// How long the leader is paused. This exceeds the broker's session timeout.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Long enough for a few requests and their responses.
 const ROUND_TRIPS: Duration = Duration::from_millis(200);
-/// Long enough for probes to fail and sessions to expire, and shorter than the default lag time.
+/// The length of a network outage: long enough for connection probes to fail and broker sessions to
+/// expire, but shorter than the default `replica.lag.time.max.ms`.
 const OUTAGE: Duration = Duration::from_secs(10);
 
 /// The followers' state when the leader is paused.
@@ -47,7 +48,7 @@ pub(super) enum Followers {
 pub(super) enum Change {
     /// An operator's preferred election.
     Election,
-    /// The automatic return to a preferred leader.
+    /// The controller's automatic move of leadership back to the preferred leader.
     Return,
     /// A reassignment that drops the leader.
     Move,
@@ -56,7 +57,7 @@ pub(super) enum Change {
     Roll,
 }
 
-/// The methods that bring about each cause.
+/// The methods that produce each harmless cause of lagging followers or a silent leader.
 impl Story<'_> {
     pub(super) async fn overload(&self, receivers: &[i32]) -> Result<()> {
         self.limit_links_to(receivers);
@@ -109,7 +110,8 @@ impl Story<'_> {
             Change::Return => {
                 self.tell_leader("drain").await?;
                 eventually(SETTLE, async || self.check_has_left(LEADER)).await?;
-                // `leader.return.delay.ms` ends just after the burst.
+                // Undrain the broker now, so that `leader.return.delay.ms` ends just after the
+                // burst of writes below.
                 self.tell_leader("undrain").await?;
             }
             _ => {}
@@ -179,10 +181,10 @@ impl Story<'_> {
     }
 }
 
-/// The steps that the causes share.
+/// Helper steps that several of this module's cases share.
 impl Story<'_> {
-    /// Limits the links from the other brokers to each of `receivers`, and lifts the limits on all
-    /// other links.
+    /// Limits the bandwidth from the other brokers to each of `receivers`, and lifts the limits on
+    /// all other links.
     pub(super) fn limit_links_to(&self, receivers: &[i32]) {
         let links = receivers.iter().flat_map(|receiver| {
             let senders = BROKERS.into_iter().filter(move |sender| sender != receiver);
@@ -191,7 +193,8 @@ impl Story<'_> {
         (self.cluster.firewall).limit_bandwidth(links.collect(), LINK_RATE);
     }
 
-    /// Limits all links between brokers, and leaves the followers seconds behind.
+    /// Limits the bandwidth between all brokers, and writes a burst that leaves the followers
+    /// seconds behind.
     pub(super) async fn burst(&self) -> Result<()> {
         self.limit_links_to(&BROKERS);
         self.traffic.set_rate(OVERLOAD_RATE);
@@ -220,7 +223,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Checks that the applications go on while the followers catch up, and lifts the limits.
+    /// Checks that the applications make progress while the followers catch up, and then lifts the
+    /// bandwidth limits.
     async fn wait_for_followers(&self) -> Result<()> {
         self.lab.workload.progress(2).await?;
         eventually(2 * SETTLE, async || {
@@ -244,7 +248,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Returns how many bytes of the traffic the smallest replicas lack.
+    /// Returns how many bytes the replicas that lag most still lack, summed over `TOPICS`.
     fn backlog(&self) -> Result<u64> {
         let ((_, image), brokers) = (self.cluster.active()?, self.cluster.brokers());
         let mut backlog = 0;
@@ -267,7 +271,7 @@ impl Story<'_> {
         ))
     }
 
-    /// Checks that `leader` no longer leads any of the traffic's topics.
+    /// Checks that `leader` no longer leads any of `TOPICS`.
     fn check_has_left(&self, leader: i32) -> Result<()> {
         for topic in TOPICS {
             let found = self.partition(topic)?.leader;

@@ -1,7 +1,7 @@
 //! Cases in which the symptom of a fault has a harmless cause, or appears on all nodes. The actions
 //! that the cluster takes on such symptoms are listed in docs/internals/faults.md.
 //!
-//! Producers keep writing from before the cause until after the recovery.
+//! In every case, producers write without a break until the cluster has recovered.
 
 mod clocks;
 mod disks;
@@ -32,7 +32,7 @@ use crate::cluster::{BROKERS, Cluster, eventually};
 
 /// The broker that leads every partition when a case begins.
 const LEADER: i32 = 1;
-/// How long a broker may take to list what it has salvaged.
+/// How long a broker may take to list the truncated records that it has saved (its salvage).
 const SALVAGE_SCAN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ enum Cause {
     Overload(&'static [i32]),
     /// A follower that was stopped saturates its link while it catches up.
     CatchUp,
-    /// The leader is paused for longer than its session.
+    /// The leader is paused for longer than its session timeout.
     Pause(Followers),
     /// Leadership moves on purpose while the followers are seconds behind.
     Planned(Change),
@@ -61,7 +61,8 @@ enum Cause {
     ClocksAhead(Clocks),
     /// The clocks jump while a deleted topic's files wait for `file.delete.delay.ms`.
     ClocksAndDeletedFiles,
-    /// The clocks jump while salvage holds the only copy of some records.
+    /// The clocks jump while some records exist only as salvage (saved copies of truncated
+    /// records).
     ClocksAndSalvage,
 }
 
@@ -72,7 +73,8 @@ enum Promise {
     LeadersStay,
     /// Every acknowledged record is read.
     NothingLost,
-    /// Records with `acks=1` may be truncated, but are read after a replay of the salvage.
+    /// Records written with `acks=1` may be truncated, but they are read once the operator has
+    /// written the brokers' saved copies back to the topic.
     Salvaged,
 }
 
@@ -112,7 +114,7 @@ const CASES: &[(&str, Cause, &[Acks], Promise)] = &[
     ("clocks/salvage", ClocksAndSalvage, ONE, Salvaged),
 ];
 
-/// One case.
+/// A test case in which the symptom of a fault has a harmless cause.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Innocent {
     cause: Cause,
@@ -142,7 +144,7 @@ impl Innocent {
         })
     }
 
-    /// Changes the properties files of the stopped nodes.
+    /// Adds this case's settings to the properties files of the nodes, which must be stopped.
     pub(super) fn configure(self, cluster: &Cluster) {
         let shrinks_isr = matches!(
             self.cause,
@@ -154,8 +156,8 @@ impl Innocent {
                 properties.remove("replica.lag.time.max.ms");
             }
             if matches!(self.cause, Planned(Change::Election)) {
-                // Otherwise the automatic preferred election would move the leaders before the case
-                // does.
+                // Turn off automatic preferred elections, which would move the leaders before the
+                // case does.
                 properties.insert("auto.leader.rebalance.enable", "false".to_owned());
             }
         }
@@ -176,7 +178,8 @@ impl Innocent {
             lab.operator.wait_until_in_sync().await
         };
         let recovered = recovered.await;
-        // A leader that moved explains most other failures, so it is reported first.
+        // Check for moved leaders before reporting `recovered`, because a moved leader explains
+        // most other failures.
         if self.promise == LeadersStay {
             story.check_leaders_stayed(began).await?;
         }
@@ -253,8 +256,8 @@ impl Story<'_> {
         .await
     }
 
-    /// Appends a salvage item's records to their topic and deletes the item, as the runbook says.
-    /// The checks then accept those records at any offset.
+    /// Appends the records of a salvage item (a saved copy of truncated records) to their topic and
+    /// deletes the item, as the runbook says. The checks then accept those records at any offset.
     async fn replay(&self, item: &SalvageItem) -> Result<()> {
         let path = format!("/salvage/{}", item.id);
         eventually(SETTLE, async || {

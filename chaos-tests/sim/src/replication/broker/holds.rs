@@ -1,5 +1,5 @@
-//! Drives a broker's holds on acks=1 writes, and tells the checkers how the broker's leaderships
-//! end.
+//! Simulates holds, in which a leader delays its `acks=1` writes because it may be about to be
+//! replaced. Also tells the checkers how each of a broker's leaderships ends.
 
 use kuorum_metadata::rpc::HeartbeatReply;
 use kuorum_metadata::{MetadataImage, PartitionImage};
@@ -10,8 +10,8 @@ use crate::checkers::{Event, PartitionNumber};
 use crate::replication::{World, view};
 
 impl World {
-    /// Passes a heartbeat reply to the broker's hold state. As over HTTP, only the latest heartbeat
-    /// gets a reply, and only once.
+    /// Passes a heartbeat reply to the state that decides whether the broker delays `acks=1`
+    /// writes. As over HTTP, only the latest heartbeat gets a reply, and only once.
     pub(super) fn hold_as_asked(&mut self, broker: BrokerId, number: u64, reply: &HeartbeatReply) {
         let now = self.now().monotonic;
         if let Some(process) = &mut self.node(broker).process
@@ -22,7 +22,9 @@ impl World {
         }
     }
 
-    /// Runs the timer of the holds, and reports new successors at once.
+    /// Advances the timer of the broker's holds (delays of `acks=1` writes before a change of
+    /// leader). If the set of followers that could take over has changed, sends a heartbeat at
+    /// once.
     pub(in crate::replication) fn watch_holds(&mut self, broker: BrokerId) {
         let now = self.now().monotonic;
         let Some(process) = &mut self.node(broker).process else {
@@ -41,7 +43,8 @@ impl World {
         }
     }
 
-    /// Reports a change of leader to the checkers, if it was planned or a session had expired.
+    /// Reports a change of leader to the checkers, if the change was planned or the old leader's
+    /// session had expired.
     pub(in crate::replication) fn watch_replacement(
         &mut self,
         number: PartitionNumber,

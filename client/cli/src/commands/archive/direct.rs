@@ -1,6 +1,6 @@
-//! Lists and verifies restore points in the store itself, without a cluster.
+//! Lists and verifies restore points directly in the archive's object store, without a cluster.
 //!
-//! Invariant: the store is only read.
+//! Invariant: this module never writes to the store.
 
 use std::path::PathBuf;
 
@@ -53,7 +53,8 @@ impl Location {
     }
 }
 
-/// Returns the prefix and the restore points of each controller quorum that has restore points.
+/// Returns, for each controller quorum that has restore points in `store`, its key prefix and those
+/// restore points.
 async fn listed(store: &Store) -> Result<Vec<(String, Vec<PointRef>)>, Failure> {
     let mut quorums = Vec::new();
     for prefix in store.prefixes().await.map_err(failure)? {
@@ -112,8 +113,9 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
     let url = store.url().unwrap_or_default();
     let locations = store.locations(prefix, &backup.image).await;
     for (source, location) in locations.map_err(failure)? {
-        // Add only the other stores, so that the point's own objects are not read with the settings
-        // for inherited objects.
+        // Register only other stores as sources. A source is read with the settings for objects
+        // inherited from an earlier cluster, which must not apply to the restore point's own
+        // objects.
         if source != *prefix && location != url {
             store.add_source(&source, &location);
         }

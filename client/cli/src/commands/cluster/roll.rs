@@ -118,8 +118,8 @@ impl Roll {
         self.execute(&before).await?;
         let not_back = |node: &StopCheck| not_back(&before, node);
         self.wait_while(global, id, not_back).await?;
-        // Clients reconnect only when the broker leads partitions again. Until then, nothing shows
-        // whether they can log in.
+        // Wait for logins. Clients reconnect only when the restarted broker leads partitions again,
+        // and until then nothing shows whether they can log in.
         let deadline =
             Instant::now() + FIRST_LOGIN_WAIT.min(Duration::from_secs(self.wait.into()) / 2);
         let no_login = |node: &StopCheck| {

@@ -10,14 +10,14 @@ use kuorum_protocol::text;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// The titles that `kafka-reassign-partitions` prints above plans, in our order of preference.
-/// `--generate` prints both titles. `--execute` prints only the second title, above the plan for a
-/// rollback.
+/// The titles that `kafka-reassign-partitions` prints above plans. If a file has both, the plan
+/// under the first is used. `--generate` prints both titles. `--execute` prints only the second
+/// title, above the plan for a rollback.
 const TITLES: [&str; 2] = [
     "Proposed partition reassignment configuration",
     "Current partition replica assignment",
 ];
-/// The entry of `log_dirs` that leaves the choice to the broker.
+/// The value in `log_dirs` that lets the broker choose the log directory.
 const ANY_LOG_DIR: &str = "any";
 /// The fields of `plan -o json` that only describe the plan.
 const DESCRIPTIONS: [&str; 5] = ["adding", "before", "dry_run", "removing", "under_way"];
@@ -113,7 +113,8 @@ fn parse(text: &str) -> Result<(Document, Option<&'static str>), String> {
     match title {
         _ if rest.contains('{') => Err(several()),
         None if !rest.is_empty() => Err("it has other text after the plan".to_owned()),
-        // Kafka's tool prints advice after the plan.
+        // Ignore other trailing text, because `kafka-reassign-partitions` prints advice after the
+        // plan.
         _ => Ok((document, title)),
     }
 }

@@ -70,8 +70,8 @@ impl FromArchive {
         (request.point, request.replace) = (Some(plan.topic.point), plan.replaces);
         request.dry_run = false;
         if self.keep_existing_as.is_some() {
-            // Verify the copy now, so that the controller has to verify only the records written in
-            // the meantime.
+            // Verify the archive's copy of the existing topic now, so that during the restore the
+            // controller has to verify only the records written since.
             note(&format!(
                 "checking the archive's copy of the existing {target}"
             ));

@@ -1,7 +1,7 @@
 //! The options of `kafka-acls` that name resources, principals and operations.
 //!
-//! Invariant: a resource has no entries only if no principal was named, because `--remove` takes an
-//! empty list to mean all ACLs of the resource.
+//! Invariant: a resource's list of ACL entries is empty only if no principal was named, because
+//! `--remove` takes an empty list to mean all ACLs of the resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
