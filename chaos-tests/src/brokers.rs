@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use kuorum_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use kuorum_protocol::messages::metadata::{
@@ -169,17 +169,43 @@ impl Brokers {
     /// # Errors
     /// When it is refused.
     pub async fn create(&self, name: &str, partitions: i32) -> Result<()> {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: name.to_owned(),
-                num_partitions: partitions,
-                replication_factor: 3,
-                configs: vec![CreatableTopicConfig {
-                    name: "min.insync.replicas".to_owned(),
-                    value: Some("2".to_owned()),
-                }],
-                ..CreatableTopic::default()
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: partitions,
+            replication_factor: 3,
+            configs: topic_configs(&[("min.insync.replicas", "2")]),
+            ..CreatableTopic::default()
+        };
+        self.create_topic(topic, partitions).await
+    }
+
+    /// Makes a topic of one partition on these brokers, and waits until it is led.
+    ///
+    /// # Errors
+    /// When it is refused.
+    pub async fn create_on(
+        &self,
+        name: &str,
+        replicas: &[i32],
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![CreatableReplicaAssignment {
+                partition_index: 0,
+                broker_ids: replicas.to_vec(),
             }],
+            configs: topic_configs(configs),
+        };
+        self.create_topic(topic, 1).await
+    }
+
+    async fn create_topic(&self, topic: CreatableTopic, partitions: i32) -> Result<()> {
+        let name = topic.name.clone();
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
             ..CreateTopicsRequest::default()
         };
         let any = self.any().await?;
@@ -187,7 +213,7 @@ impl Brokers {
         if let Some(refused) = answer.topics.iter().find(|topic| topic.error_code != 0) {
             bail!("{name} was refused: {refused:?}");
         }
-        self.led(name, partitions).await.map(drop)
+        self.led(&name, partitions).await.map(drop)
     }
 
     /// The address of each partition's leader, as soon as all are led.
@@ -205,4 +231,12 @@ impl Brokers {
             }
         }
     }
+}
+
+fn topic_configs(configs: &[(&str, &str)]) -> Vec<CreatableTopicConfig> {
+    let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
+        name: (*name).to_owned(),
+        value: Some((*value).to_owned()),
+    });
+    configs.collect()
 }

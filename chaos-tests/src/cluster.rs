@@ -2,6 +2,7 @@
 //! `make up`.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
@@ -18,6 +19,7 @@ pub struct LocalCluster {
     binaries: PathBuf,
     delete_on_drop: bool,
     is_single_node: bool,
+    is_isolated: bool,
     hosts: String,
     open_files: Option<u32>,
     /// If `None`, the variable `SECURE` and the existing cluster decide.
@@ -26,6 +28,16 @@ pub struct LocalCluster {
 
 /// The administrator's client settings in [`LocalCluster::security_directory`].
 pub const ADMIN_FILE: &str = "admin.librdkafka.properties";
+
+/// The script's switches that [`LocalCluster`] otherwise lets it inherit.
+const INHERITED_SWITCHES: [&str; 6] = [
+    "ANNOTATE",
+    "ARCHIVE",
+    "KEEP_SESSION",
+    "ON_WORD",
+    "SECURE",
+    "SINGLE_NODE",
+];
 
 const NEEDS_BASH: &str = "bash is needed to drive a local cluster";
 
@@ -123,6 +135,7 @@ impl LocalCluster {
             binaries: binaries.into(),
             delete_on_drop: false,
             is_single_node: false,
+            is_isolated: false,
             hosts: String::new(),
             open_files: None,
             secure: None,
@@ -158,11 +171,24 @@ impl LocalCluster {
         self
     }
 
+    /// The same, independent of the user's shell. The script ignores exported switches, and does
+    /// not receive Ctrl-C, because an interrupted script could leave a process without a pid file.
+    #[must_use]
+    pub fn isolated(mut self) -> Self {
+        self.is_isolated = true;
+        self
+    }
+
     /// The same, for a test: everything ends and is deleted when this value goes.
     #[must_use]
     pub fn for_test(mut self) -> Self {
         self.delete_on_drop = true;
         self
+    }
+
+    /// Undoes [`Self::for_test`], so that the cluster outlives this value.
+    pub fn keep_on_drop(&mut self) {
+        self.delete_on_drop = false;
     }
 
     /// The folder of the programs under test: `HARNESS_BIN_DIR`, or else that of the running
@@ -432,6 +458,12 @@ impl LocalCluster {
         Ok(self.script(&["variables"], "")?.trim_end().to_owned())
     }
 
+    /// The ports that the three nodes listen on, as `deploy/cluster.sh` assigns them.
+    pub fn ports(&self) -> impl Iterator<Item = u16> {
+        let listeners = [0, 10, 20, 30, 40].map(|offset| self.port_base + offset);
+        listeners.into_iter().flat_map(|first| first..first + 3)
+    }
+
     /// The folder this cluster is kept in.
     #[must_use]
     pub fn directory(&self) -> &Path {
@@ -499,6 +531,12 @@ impl LocalCluster {
             .env("SET", set)
             .env("HOSTS", &self.hosts)
             .stdin(Stdio::null());
+        if self.is_isolated {
+            command.process_group(0);
+            for name in INHERITED_SWITCHES {
+                command.env_remove(name);
+            }
+        }
         if self.is_single_node {
             command.env("SINGLE_NODE", "1");
         }

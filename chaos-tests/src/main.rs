@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Parser;
 
 use crate::commands::{
-    chaos, conformance, demo, faults, handover, kill_a_broker, many_replicas, power_cut, soak,
+    chaos, conformance, demo, faults, handover, kill_a_broker, many_replicas, power_cut, soak, tour,
 };
 
 /// Tests and demonstrations with real Kuorum processes.
@@ -35,6 +35,8 @@ enum Command {
     PowerCut(power_cut::Arguments),
     /// Runs applications on stock clients through seeded faults and routine operations.
     Soak(soak::Arguments),
+    /// Tells seven stories of ordering, retries, transactions and failover.
+    Tour(tour::Arguments),
 }
 
 fn main() -> Result<ExitCode> {
@@ -50,5 +52,6 @@ fn main() -> Result<ExitCode> {
         }
         Command::PowerCut(arguments) => power_cut::run(&arguments),
         Command::Soak(arguments) => soak::run(&arguments),
+        Command::Tour(arguments) => tour::run(&arguments).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -5,6 +5,8 @@
 
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
+mod support;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,24 +14,11 @@ use std::time::Duration;
 use kuorum_client::{ConsumerRecord, OrderedProcessor};
 use parking_lot::Mutex;
 
-#[derive(Default)]
-struct Account {
-    balance: i64,
-    refused: Vec<i64>,
-}
+use crate::support::account::{Account, DEPOSIT, WITHDRAWAL};
 
-impl Account {
-    fn book(&mut self, amount: i64) {
-        match self.balance + amount < 0 {
-            true => self.refused.push(amount),
-            false => self.balance += amount,
-        }
-    }
-
-    fn show(&self, how: &str) {
-        let (balance, refused) = (self.balance, &self.refused);
-        println!("{how}: the balance is Rp{balance}, refused: {refused:?}");
-    }
+fn show(how: &str, account: &Account) {
+    let (balance, refused) = (account.balance, &account.refused);
+    println!("{how}: the balance is Rp{balance}, refused: {refused:?}");
 }
 
 /// A deposit takes longer to process than a withdrawal.
@@ -45,10 +34,11 @@ async fn book(
 }
 
 fn log() -> Vec<ConsumerRecord> {
-    let record = |offset, amount| ConsumerRecord::new("transactions", 0, offset, amount);
+    let record =
+        |offset, amount: i64| ConsumerRecord::new("transactions", 0, offset, amount.to_string());
     vec![
-        record(0, "1000000").with_key("user_10"),
-        record(1, "-500000").with_key("user_10"),
+        record(0, DEPOSIT).with_key("user_10"),
+        record(1, WITHDRAWAL).with_key("user_10"),
     ]
 }
 
@@ -62,13 +52,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for done in futures_util::future::join_all(tasks).await {
         done.map_err(|error| error.to_string())?;
     }
-    account.lock().show("all at once");
+    show("all at once", &account.lock());
 
     let account = Arc::<Mutex<Account>>::default();
     let books = Arc::clone(&account);
     let mut processor =
         OrderedProcessor::builder().process(move |record| book(Arc::clone(&books), record))?;
     processor.handle_all(log()).await?;
-    account.lock().show("OrderedProcessor");
+    show("OrderedProcessor", &account.lock());
     Ok(())
 }

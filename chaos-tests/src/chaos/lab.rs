@@ -14,6 +14,7 @@ use super::faults::Faults;
 use super::network::{FIRST_SITE, Network, SECOND_SITE};
 use super::watch::{self, Watching};
 use crate::admin::Admin;
+use crate::brokers::Brokers;
 use crate::cluster::{LocalCluster, Process};
 use crate::credentials::{Bootstrap, Credentials};
 use crate::workload::{self, Following, Stream, Waiting, Writing};
@@ -157,6 +158,20 @@ impl Lab {
         // Scenarios look up a leader and then act on it, so leadership must not move by itself.
         let set = format!("log.format=json leader.return.delay.ms=3600000 {allow} {set}");
         tokio::task::block_in_place(|| cluster.up(&set))?;
+        Self::on(cluster, network, scenario, options)
+    }
+
+    /// Takes over a cluster that the caller has brought up. `network` is given if its nodes are
+    /// hosts of their own.
+    ///
+    /// # Errors
+    /// If the cluster's addresses or credentials cannot be read.
+    pub fn on(
+        cluster: LocalCluster,
+        network: Option<Network>,
+        scenario: &str,
+        options: &Options,
+    ) -> Result<Self> {
         let history = History::default();
         let wall = watch::wall_clock();
         history.note(Event::Began {
@@ -200,6 +215,17 @@ impl Lab {
         })?;
         lock(&self.processes).push(broker);
         self.whole().await
+    }
+
+    /// The cluster under test.
+    #[must_use]
+    pub fn cluster(&self) -> &LocalCluster {
+        &self.faults.cluster
+    }
+
+    /// Ends the run, but leaves the cluster running with its data.
+    pub fn leave_running(mut self) {
+        self.faults.cluster.keep_on_drop();
     }
 
     /// The cluster's controllers and brokers.
@@ -345,6 +371,41 @@ impl Lab {
         self.admin.create(&topic).await?;
         lock(&self.topics).push((name.to_owned(), partitions));
         Ok(())
+    }
+
+    /// Makes an unwatched topic of one partition, whose replicas are brokers 1, 2 and 3.
+    ///
+    /// # Errors
+    /// If the topic is refused, or broker 1 does not become its leader.
+    pub async fn topic_led_by_broker_1(&self, name: &str, configs: &[(&str, &str)]) -> Result<()> {
+        let brokers = Brokers::new(self.bootstrap());
+        brokers.create_on(name, &[1, 2, 3], configs).await?;
+        lock(&self.topics).push((name.to_owned(), 1));
+        self.partition_until(name, "broker 1 leads a full ISR", |partition| {
+            partition.leader == Some(1) && partition.isr.len() == 3
+        })
+        .await
+        .map(drop)
+    }
+
+    /// The offset at which the transfer `id` was last acknowledged in `topic`.
+    ///
+    /// # Errors
+    /// If it was not acknowledged.
+    pub fn offset_of(&self, topic: &str, id: u64) -> Result<u64> {
+        let entries = self.history.entries();
+        let found = entries.iter().rev().find_map(|entry| match &entry.event {
+            Event::Wrote {
+                topic: written_topic,
+                id: written_id,
+                outcome: Outcome::Acked,
+                offset,
+                ..
+            } if **written_topic == *topic && *written_id == id => *offset,
+            _ => None,
+        });
+        let offset = found.with_context(|| format!("{id} was not acknowledged in {topic}"))?;
+        Ok(offset.try_into()?)
     }
 
     /// Begins to write.

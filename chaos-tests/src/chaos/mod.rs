@@ -20,5 +20,6 @@ mod scripted_producer;
 pub mod share_worker;
 pub mod soak;
 pub mod stock;
+pub mod stories;
 mod timeline;
 pub mod watch;

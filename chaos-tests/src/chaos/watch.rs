@@ -2,7 +2,7 @@
 //! every process.
 
 use std::collections::HashSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -250,18 +250,26 @@ pub fn read_replicas(
     Ok(())
 }
 
-/// Reads the batches in the segments of one log.
+/// Lists the segments of one log, in offset order.
 ///
 /// # Errors
-/// If a file cannot be read.
-pub fn batches_in(folder: &Path) -> Result<Vec<Batch>> {
+/// If the folder cannot be read.
+pub fn segments_in(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut segments: Vec<_> = std::fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<std::io::Result<_>>()?;
     segments.retain(|path| path.extension().is_some_and(|ending| ending == "log"));
     segments.sort();
+    Ok(segments)
+}
+
+/// Reads the batches in the segments of one log.
+///
+/// # Errors
+/// If a file cannot be read.
+pub fn batches_in(folder: &Path) -> Result<Vec<Batch>> {
     let mut found = Vec::new();
-    for segment in segments {
+    for segment in segments_in(folder)? {
         let bytes = std::fs::read(&segment)?;
         for batch in batches(&bytes) {
             // What follows the last whole batch was never flushed.

@@ -9,3 +9,4 @@ pub mod kill_a_broker;
 pub mod many_replicas;
 pub mod power_cut;
 pub mod soak;
+pub mod tour;

@@ -9,3 +9,4 @@ mod reassignment;
 mod restore;
 mod roll;
 mod salvage;
+mod tour;

@@ -12,7 +12,8 @@ use kuorum_client::Producer;
 use kuorum_client::partitioner::partition_for_key;
 use uuid::Uuid;
 
-use crate::{TOPIC, USER, payment};
+use crate::TOPIC;
+use crate::support::retries::{PAYER, payment};
 
 /// How long a visitor waits for the result. The producer keeps retrying for `delivery.timeout.ms`.
 const WAIT: Duration = Duration::from_secs(3);
@@ -35,7 +36,7 @@ async fn front(State(producer): State<Arc<Producer>>) -> Page {
 }
 
 async fn pay(State(producer): State<Arc<Producer>>, Path(id): Path<Uuid>) -> Page {
-    let record = payment().with_event_id(&id.into());
+    let record = payment(TOPIC).with_event_id(&id.into());
     let sent = async { producer.send(record).await?.await };
     match tokio::time::timeout(WAIT, sent).await {
         Ok(Ok(stored)) => {
@@ -59,7 +60,7 @@ async fn leader(producer: &Producer) -> Option<i32> {
     let view = cluster.refresh(cluster.view().version, cluster.deadline(WAIT));
     let view = view.await.ok()?;
     let partitions = view.topics.get(TOPIC)?.partitions.len().max(1);
-    let partition = partition_for_key(USER.as_bytes(), partitions as i32);
+    let partition = partition_for_key(PAYER.as_bytes(), partitions as i32);
     Some(view.leader(TOPIC, partition)?.0)
 }
 

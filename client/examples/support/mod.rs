@@ -1,14 +1,23 @@
-//! Helpers for the examples that need a cluster.
+//! The code that the examples share with each other and with `harness tour`.
+//!
+//! The harness compiles these files too, so they may use only crates that it also depends on.
 
 #![allow(dead_code, reason = "no example uses all of it")]
 
+pub mod account;
+pub mod addresses;
 pub mod proxy;
+pub mod renames;
+pub mod retries;
+pub mod semantics;
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kuorum_client::{
-    Consumer, ConsumerConfig, EventId, ProducerConfig, RecordMetadata, StartAt, TopicPartition,
+    Consumer, ConsumerConfig, ConsumerRecord, EventId, GroupConsumer, OrderedProcessor,
+    ProcessorHandle, ProducerConfig, RecordMetadata, StartAt, TopicPartition,
 };
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -20,6 +29,34 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// A name that no earlier run has used.
 pub fn unique(name: &str) -> String {
     format!("{name}-{}", EventId::random())
+}
+
+/// A record's value, without padding.
+pub fn text(record: &ConsumerRecord) -> String {
+    let value = record.value.as_deref().unwrap_or_default();
+    String::from_utf8_lossy(value).trim().to_owned()
+}
+
+/// How many records of a topic a processor has finished, if its partitions begin at offset 0.
+pub fn processed(handle: &ProcessorHandle) -> i64 {
+    let partitions = handle.status().into_values();
+    partitions.filter_map(|status| status.frontier).sum()
+}
+
+/// Waits for at most [`TIMEOUT`] until `condition` holds.
+pub async fn wait_until(what: &str, condition: impl Fn() -> bool) -> Result {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        if Instant::now() > deadline {
+            return Err(format!("timed out waiting until {what}").into());
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A cluster, by its bootstrap servers.
@@ -77,7 +114,17 @@ impl Brokers {
 
     /// The high watermark of each partition.
     async fn ends(&self, topic: &str) -> Result<BTreeMap<TopicPartition, i64>> {
-        let mut consumer = Consumer::new(ConsumerConfig::new(&self.0)?);
+        self.readable_ends(topic, "read_uncommitted").await
+    }
+
+    /// The offset up to which a consumer with this `isolation.level` can read each partition.
+    async fn readable_ends(
+        &self,
+        topic: &str,
+        isolation: &str,
+    ) -> Result<BTreeMap<TopicPartition, i64>> {
+        let config = ConsumerConfig::new(&self.0)?.with("isolation.level", isolation)?;
+        let mut consumer = Consumer::new(config);
         consumer.assign_topic(topic, StartAt::End, TIMEOUT).await?;
         let partitions: Vec<_> = consumer.assignment().cloned().collect();
         let ends = consumer.offsets(&partitions, StartAt::End, TIMEOUT).await?;
@@ -100,22 +147,62 @@ impl Brokers {
 
     /// The committed values of a topic. Waits for transactions that are still open.
     pub async fn read(&self, topic: &str) -> Result<Vec<String>> {
-        let config = ConsumerConfig::new(&self.0)?.with("isolation.level", "read_committed")?;
-        let mut consumer = Consumer::new(config);
-        consumer
-            .assign_topic(topic, StartAt::Beginning, TIMEOUT)
-            .await?;
+        let ends = self.ends(topic).await?;
+        let records = self.read_until(topic, "read_committed", ends).await?;
+        Ok(records.iter().map(text).collect())
+    }
+
+    /// The records that a consumer with this `isolation.level` can read now, sorted by partition.
+    pub async fn records(&self, topic: &str, isolation: &str) -> Result<Vec<ConsumerRecord>> {
+        let ends = self.readable_ends(topic, isolation).await?;
+        let mut records = self.read_until(topic, isolation, ends).await?;
+        records.sort_by_key(|record| (record.partition, record.offset));
+        Ok(records)
+    }
+
+    /// Runs a processor in a new group until it has finished `count` records of a topic.
+    pub async fn process(
+        &self,
+        group: &str,
+        topic: &str,
+        count: usize,
+        mut processor: OrderedProcessor,
+    ) -> Result {
+        let config = ConsumerConfig::new(&self.0)?
+            .with("group.id", group)?
+            .with("auto.offset.reset", "earliest")?;
+        let mut consumer = GroupConsumer::new(config)?;
+        consumer.subscribe([topic])?;
+        let handle = processor.handle();
+        let run = async { Ok(processor.run(consumer).await?) };
+        let stop = async {
+            let is_done = || processed(&handle) == count as i64;
+            let waited = wait_until("all records are processed", is_done).await;
+            handle.stop();
+            waited
+        };
+        tokio::try_join!(Box::pin(run), stop).map(drop)
+    }
+
+    async fn read_until(
+        &self,
+        topic: &str,
+        isolation: &str,
+        ends: BTreeMap<TopicPartition, i64>,
+    ) -> Result<Vec<ConsumerRecord>> {
+        let config = ConsumerConfig::new(&self.0)?.with("isolation.level", isolation)?;
         let read = async {
-            let mut values = Vec::new();
-            for (partition, end) in self.ends(topic).await? {
+            let mut consumer = Consumer::new(config);
+            consumer
+                .assign_topic(topic, StartAt::Beginning, TIMEOUT)
+                .await?;
+            let mut records = Vec::new();
+            for (partition, end) in ends {
                 while consumer.position(&partition)?.is_none_or(|at| at < end) {
-                    for record in consumer.poll(Duration::from_millis(50)).await? {
-                        let value = record.value.unwrap_or_default();
-                        values.push(String::from_utf8_lossy(&value).trim().to_owned());
-                    }
+                    records.extend(consumer.poll(Duration::from_millis(50)).await?);
                 }
             }
-            Ok(values)
+            Ok(records)
         };
         tokio::time::timeout(TIMEOUT, Box::pin(read)).await?
     }

@@ -1,6 +1,6 @@
 //! A proxy between a producer and real brokers that can make one Produce request fail.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kuorum_client::{DefaultPartitioner, Producer, ProducerConfig, TransactionalProducer};
@@ -14,10 +14,9 @@ use kuorum_protocol::{ApiKey, ErrorCode};
 use kuorum_transport::framed::write_all;
 use kuorum_transport::tcp::{self, Dialed};
 use kuorum_transport::{Clock, Connection, Dialing, FrameReader, Instant};
-use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 
-use super::Result;
+use super::{Result, lock};
 
 const LARGEST_FRAME: usize = 16 << 20;
 const RETRIABLE: ErrorCode = ErrorCode::NotEnoughReplicas;
@@ -49,17 +48,17 @@ impl Proxy {
     }
 
     pub fn spoil_next(&self, fault: Fault) {
-        *self.fault.lock() = Some(fault);
-        self.answers.lock().clear();
+        *lock(&self.fault) = Some(fault);
+        lock(&self.answers).clear();
     }
 
     /// Returns the outcome of each Produce request since `spoil_next` was called.
     pub fn answers(&self) -> String {
-        self.answers.lock().join(", ")
+        lock(&self.answers).join(", ")
     }
 
     fn is_due(&self, fault: Fault) -> bool {
-        self.fault.lock().take_if(|due| *due == fault).is_some()
+        lock(&self.fault).take_if(|due| *due == fault).is_some()
     }
 
     async fn relay(self, mut client: DuplexStream, address: String) -> Result {
@@ -71,7 +70,7 @@ impl Proxy {
             let header = decode_request_header(&mut body)?;
             let (api, version) = (header.api_key, header.api_version);
             if api == ApiKey::Produce && self.is_due(Fault::Refuse) {
-                self.answers.lock().push(RETRIABLE.name());
+                lock(&self.answers).push(RETRIABLE.name());
                 let refusal = refusal(decode_body(version, body)?);
                 let frame = encode_response(api, version, header.correlation_id, &refusal)?;
                 write_all(&mut client, frame).await?;
@@ -84,11 +83,11 @@ impl Proxy {
             if api == ApiKey::Produce {
                 match error_code(version, response.clone())? {
                     ErrorCode::None if self.is_due(Fault::LoseAck) => {
-                        self.answers.lock().push("lost");
+                        lock(&self.answers).push("lost");
                         break;
                     }
-                    ErrorCode::None => self.answers.lock().push("ok"),
-                    code => self.answers.lock().push(code.name()),
+                    ErrorCode::None => lock(&self.answers).push("ok"),
+                    code => lock(&self.answers).push(code.name()),
                 }
             }
             write_all(&mut client, framed(response)).await?;

@@ -12,6 +12,7 @@ use anyhow::Result;
 use kuorum_mutations::Mutation;
 
 use super::lab::Lab;
+use super::stories::AVAILABLE;
 
 mod archive;
 mod controllers;
@@ -87,12 +88,6 @@ const CHAOS_BUILD: Needs = Needs {
 /// Timeouts of a third of the product's own, so that a silent broker is missed sooner.
 const QUICK: &str =
     "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000";
-
-/// What a topic says that prefers to be available: one replica is enough, and any may lead.
-const AVAILABLE: [(&str, &str); 2] = [
-    ("min.insync.replicas", "1"),
-    ("unclean.leader.election.enable", "true"),
-];
 
 /// All scenarios, in the order they are run in.
 pub const ALL: &[Scenario] = &[

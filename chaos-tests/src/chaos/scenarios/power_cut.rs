@@ -7,49 +7,26 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::{Value, json};
 
-use super::unclean::offset_of;
+use super::unclean::wait_until_health_names;
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, QUICK, Scenario};
+use crate::chaos::stories::outage::{self, CONSISTENT, RACK, SUFFIX, figures};
+use crate::chaos::stories::{wait_until_broker_3_leads, wait_until_offline};
 use crate::cluster::Process;
 use crate::workload::{self, Stream};
 use kuorum_checks::history::Event;
 
 const PATH_A_TOPIC: &str = "telemetry-logs";
 const PATH_B_TOPIC: &str = "bank-transfers";
-/// The number of the first transfer that only brokers 1 and 2 have.
-const SUFFIX: u64 = 850_000;
-/// The number of the first transfer after the power cut.
-const AFTER: u64 = 900_000;
 /// Who does not wait until the power is back, and the number of the first transfer that is tried
 /// there.
 const APPLICATION: &str = "web application";
 const TRIED: u64 = 999_000;
-/// The rack: brokers 1 and 2 and one controller.
-const RACK: [Process; 3] = [
-    Process::Broker(1),
-    Process::Broker(2),
-    Process::Controller(1),
-];
-
-/// The figures of the story at this scale: how many everywhere, and how many more on brokers 1
-/// and 2.
-fn figures(lab: &Lab) -> (u64, u64) {
-    (150_000 / lab.scale, 50_000 / lab.scale)
-}
 
 /// Everything up to the power cut itself.
 async fn until_dark(lab: &Lab, topic: &str) -> Result<()> {
     let (base, more) = figures(lab);
-    lab.write(Stream::numbers("everywhere", topic, 0, base))
-        .end()
-        .await?;
-    lab.whole().await?;
-    lab.partition_until(topic, "all three have everything", |one| {
-        let mut ends = one.replica_states.iter();
-        ends.all(|replica| replica.leo == Some(base as i64))
-    })
-    .await?;
+    outage::write_to_all(lab, topic).await?;
     // The story has the racks' own side led by one of its brokers.
     let leader = lab.leader(topic).await?;
     if leader == 3 {
@@ -59,33 +36,11 @@ async fn until_dark(lab: &Lab, topic: &str) -> Result<()> {
         lab.whole().await?;
     }
     lab.faults.separate(3)?;
-    lab.partition_until(topic, "brokers 1 and 2 are alone", |one| {
-        one.isr.len() == 2 && !one.isr.contains(&3)
-    })
-    .await?;
     lab.step(format!(
         "the racks are cut apart: offsets 0–{} everywhere",
         base - 1
     ));
-    lab.write(Stream::numbers(
-        "brokers 1 and 2",
-        topic,
-        SUFFIX,
-        SUFFIX + more,
-    ))
-    .end()
-    .await?;
-    for (id, offset) in [(SUFFIX, base), (SUFFIX + more - 1, base + more - 1)] {
-        let found = offset_of(lab, id)?;
-        ensure!(found == offset as i64, "{id} is at {found}, not {offset}");
-    }
-    lab.partition_until(topic, "broker 1 and 2 both have the suffix", |one| {
-        let ends = one.replica_states.iter();
-        ends.filter(|replica| replica.leo == Some((base + more) as i64))
-            .count()
-            == 2
-    })
-    .await?;
+    outage::write_without_broker_3(lab, topic).await?;
     lab.step(format!(
         "{more} more, transfers {SUFFIX}–{}, at offsets {base}–{}",
         SUFFIX + more - 1,
@@ -99,19 +54,6 @@ fn go_dark(lab: &Lab, rack: &[Process]) -> Result<()> {
     let cut = lab.faults.cut_power(rack, lab.seed)?;
     lab.faults.join(3)?;
     lab.step(format!("the rack is dark: {cut:?}"));
-    Ok(())
-}
-
-/// So many writes are acknowledged by broker 3, which goes on where the suffix began.
-async fn goes_on(lab: &Lab, count: u64) -> Result<()> {
-    lab.write(Stream::numbers("after", PATH_A_TOPIC, AFTER, AFTER + count))
-        .end()
-        .await?;
-    let (first, (base, _)) = (offset_of(lab, AFTER)?, figures(lab));
-    ensure!(
-        first == base as i64,
-        "the new leader's first record has offset {first}"
-    );
     Ok(())
 }
 
@@ -135,10 +77,9 @@ async fn path_a(lab: &Lab) -> Result<()> {
     lab.may_lose(PATH_A_TOPIC, 0, base as i64, (base + more) as i64);
     let dark = Instant::now();
     go_dark(lab, &RACK)?;
-    lab.partition_until(PATH_A_TOPIC, "broker 3 leads", |one| one.leader == Some(3))
-        .await?;
+    wait_until_broker_3_leads(lab, PATH_A_TOPIC).await?;
     let elected = dark.elapsed();
-    goes_on(lab, 1_000).await?;
+    outage::continue_on_broker_3(lab, PATH_A_TOPIC, 1_000).await?;
     let acknowledged = dark.elapsed();
     lab.step(format!(
         "broker 3 leads {} ms after the power went; writes are acknowledged after {} ms",
@@ -163,23 +104,19 @@ async fn path_a(lab: &Lab) -> Result<()> {
 
     lab.faults.start_all(&RACK)?;
     lab.whole().await?;
-    let item = salvaged(lab, base, more).await?;
-    let id = item["id"].as_str().context("an item has an id")?.to_owned();
-    let mut answers = Vec::new();
-    for _ in 0..3 {
-        answers.push(replay(lab, &id).await?);
-    }
-    for answer in &answers {
-        let (replayed, writer) = (&answer["replayed"], &answer["producer_id"]);
-        ensure!(*replayed == more, "replayed {replayed} of {more}: {answer}");
+    let item = outage::salvaged(lab, PATH_A_TOPIC).await?;
+    lab.step(format!("salvage: {}", serde_json::to_string(&item)?));
+    let replay = outage::replay(lab, &item).await?;
+    for _ in 0..2 {
+        let again = outage::replay(lab, &item).await?;
         ensure!(
-            *writer == answers[0]["producer_id"],
-            "another writer: {answers:?}"
+            again.producer_id == replay.producer_id,
+            "another writer: {again:?} after {replay:?}"
         );
     }
     lab.step(format!(
         "replayed, and asked for twice more: {}",
-        answers[2]
+        serde_json::to_string(&replay)?
     ));
     table.fill(lab, "table after", PATH_A_TOPIC).await?;
     let (suffix, all) = table.count(SUFFIX, SUFFIX + more)?;
@@ -190,6 +127,7 @@ async fn path_a(lab: &Lab) -> Result<()> {
     lab.step(format!(
         "the table has {all} rows, and each of the {more} once"
     ));
+    let id = item.id;
     let said = lab.kuorum(&["salvage", "delete", &id, "--yes"])?;
     ensure!(
         said == format!("{id} deleted from brokers 1 and 2"),
@@ -197,46 +135,6 @@ async fn path_a(lab: &Lab) -> Result<()> {
     );
     lab.step(said);
     Ok(())
-}
-
-/// The one salvage item, which must be `[base, base + more)`, held by both brokers.
-async fn salvaged(lab: &Lab, base: u64, more: u64) -> Result<Value> {
-    let mut last = Value::Null;
-    let waited = lab
-        .until("the suffix is salvaged by both brokers", async || {
-            let page: Value = lab.admin.get("/api/v1/salvage").await?;
-            let items = page["items"].as_array().cloned().unwrap_or_default();
-            last = page;
-            let [item] = items.as_slice() else {
-                return Ok(false);
-            };
-            let mut brokers: Vec<i64> = item["brokers"]
-                .as_array()
-                .map(|brokers| brokers.iter().filter_map(Value::as_i64).collect())
-                .unwrap_or_default();
-            brokers.sort_unstable();
-            Ok(item["first_offset"] == base
-                && item["end_offset"] == base + more
-                && item["records"] == more
-                && brokers == [1, 2])
-        })
-        .await;
-    waited.with_context(|| format!("salvage is {last}"))?;
-    lab.step(format!("salvage: {}", last["items"][0]));
-    Ok(last["items"][0].clone())
-}
-
-/// Asks for the replay until it is done, and returns the last answer.
-async fn replay(lab: &Lab, id: &str) -> Result<Value> {
-    let path = format!("/api/v1/salvage/{id}/replay");
-    let mut last = Value::Null;
-    lab.until("the replay is done", async || {
-        last = lab.admin.post(&path, &json!({})).await?;
-        Ok(last["state"] == "done")
-    })
-    .await
-    .with_context(|| format!("the replay is {last}"))?;
-    Ok(last)
 }
 
 /// What a consumer makes of a topic: a table of transfers in SQLite, by Python's own module.
@@ -315,68 +213,29 @@ pub(super) const PATH_B: Scenario = Scenario {
 };
 
 async fn path_b(lab: &Lab) -> Result<()> {
-    let (base, more) = figures(lab);
-    let configs = [
-        ("min.insync.replicas", "2"),
-        ("unclean.leader.election.enable", "false"),
-    ];
-    lab.topic(PATH_B_TOPIC, 1, 3, &configs).await?;
+    lab.topic(PATH_B_TOPIC, 1, 3, &CONSISTENT).await?;
     until_dark(lab, PATH_B_TOPIC).await?;
 
     go_dark(lab, &RACK)?;
-    let offline = lab
-        .partition_until(PATH_B_TOPIC, "the partition is offline", |one| {
-            one.leader.is_none()
-        })
-        .await?;
-    ensure!(
-        !offline.isr.contains(&3),
-        "broker 3 is not taken for in sync: {offline:?}"
-    );
-    lab.until("health names it", async || {
-        let health = lab.admin.health().await?;
-        let mut samples = health.reasons.iter().flat_map(|reason| &reason.sample);
-        Ok(!health.healthy && samples.any(|one| one.contains(PATH_B_TOPIC)))
-    })
-    .await?;
+    wait_until_offline(lab, PATH_B_TOPIC).await?;
+    wait_until_health_names(lab, PATH_B_TOPIC).await?;
     let pay = async |id: u64| -> Result<bool> {
         let impatient = Stream {
             delivery_timeout: Duration::from_secs(2),
             ..Stream::numbers(APPLICATION, PATH_B_TOPIC, id, id + 1)
         };
         lab.write(impatient).end().await?;
-        Ok(offset_of(lab, id).is_ok())
+        Ok(lab.offset_of(PATH_B_TOPIC, id).is_ok())
     };
     ensure!(!pay(TRIED).await?, "nobody may acknowledge");
     lab.step("the web application says: the system is disturbed, please try again shortly");
-    let buffered = lab.write(Stream {
-        count: 2_000,
-        rate: Some(1_000),
-        ..Stream::numbers("clients that buffer", PATH_B_TOPIC, AFTER, AFTER + 1)
-    });
-    lab.until("clients have buffered", async || {
-        Ok(buffered.progress.sent() == 2_000)
-    })
-    .await?;
-    ensure!(
-        buffered.progress.acknowledged() == 0,
-        "nobody may acknowledge"
-    );
+    let buffered = outage::buffer(lab, PATH_B_TOPIC, 2_000).await?;
     lab.step("offline; 2,000 writes wait in the client");
     lab.faults.start_all(&RACK)?;
-    let led = lab
-        .partition_until(PATH_B_TOPIC, "somebody leads", |one| one.leader.is_some())
-        .await?;
-    ensure!(led.leader != Some(3) || led.isr.len() > 1, "{led:?}");
-    buffered.end().await?;
+    let offsets = outage::deliver_buffered(lab, PATH_B_TOPIC, buffered).await?;
     lab.ensure_no_failed_write_but(APPLICATION)?;
     ensure!(pay(TRIED + 1).await?, "the web application fails still");
-    let first = offset_of(lab, AFTER)?;
-    ensure!(first == (base + more) as i64, "{AFTER} is at {first}");
-    lab.step(format!(
-        "broker {:?} leads; the buffered writes follow at offset {first}",
-        led.leader
-    ));
+    lab.step(format!("the buffered writes follow at offsets {offsets:?}"));
     Ok(())
 }
 
@@ -413,13 +272,12 @@ async fn two_controllers(lab: &Lab) -> Result<()> {
     lab.step("two controllers of three are gone: nobody was elected in 8 s");
     let returned = Instant::now();
     lab.faults.start(Process::Controller(2))?;
-    lab.partition_until(PATH_A_TOPIC, "broker 3 leads", |one| one.leader == Some(3))
-        .await?;
+    wait_until_broker_3_leads(lab, PATH_A_TOPIC).await?;
     lab.step(format!(
         "the quorum is back; broker 3 leads after {} ms",
         returned.elapsed().as_millis()
     ));
-    goes_on(lab, 100).await?;
+    outage::continue_on_broker_3(lab, PATH_A_TOPIC, 100).await?;
     lab.faults.start_all(&RACK)?;
     Ok(())
 }

@@ -5,15 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
+use crate::chaos::stories::crisis::{self, CLEAN, COMPLETE, UNCLEAN};
 use crate::cluster::Process;
 use crate::workload::Stream;
 use kuorum_checks::history::{Event, Outcome};
 
-const CLEAN: &str = "bank-transfers";
-const UNCLEAN: &str = "telemetry-logs";
 const EVER: i64 = i64::MAX;
-/// The two that have everything.
-const COMPLETE: [Process; 2] = [Process::Broker(1), Process::Broker(2)];
 
 pub(super) const THE_CRISIS: Scenario = Scenario {
     name: "the-crisis",
@@ -31,35 +28,12 @@ pub(super) const THE_CRISIS: Scenario = Scenario {
 };
 
 async fn the_crisis(lab: &Lab) -> Result<()> {
-    let one = ("min.insync.replicas", "1");
-    let policy = |value| ("unclean.leader.election.enable", value);
-    lab.topic(CLEAN, 1, 3, &[one, policy("false")]).await?;
-    lab.topic(UNCLEAN, 1, 3, &[one, policy("true")]).await?;
-    for (topic, first) in [(CLEAN, 0), (UNCLEAN, 1_000)] {
-        lab.write(Stream::numbers("all three", topic, first, first + 80))
-            .end()
-            .await?;
+    for (topic, configs) in crisis::TOPICS {
+        lab.topic(topic, 1, 3, &configs).await?;
     }
-    lab.whole().await?;
+    crisis::write_to_all(lab).await?;
     lab.faults.separate(3)?;
-    for (topic, first) in [(CLEAN, 80), (UNCLEAN, 1_080)] {
-        lab.partition_until(topic, "broker 3 is out of sync", |one| {
-            !one.isr.contains(&3)
-        })
-        .await?;
-        lab.write(Stream::numbers("two of three", topic, first, first + 20))
-            .end()
-            .await?;
-        // Both have all of it: what the leader alone had would be a smaller loss.
-        lab.partition_until(topic, "two log ends are 100", |one| {
-            let ends = one
-                .replica_states
-                .iter()
-                .filter(|replica| replica.leo == Some(100));
-            ends.count() == 2
-        })
-        .await?;
-    }
+    crisis::write_without_broker_3(lab).await?;
     // Cut at what they take for committed, they would lose nothing.
     for broker in [1, 2] {
         lab.until("it is on their disks that 100 are committed", async || {
@@ -71,56 +45,24 @@ async fn the_crisis(lab: &Lab) -> Result<()> {
     lab.may_lose(UNCLEAN, 0, 80, EVER);
     lab.faults.kill_all(&COMPLETE)?;
     lab.faults.join(3)?;
-    lab.partition_until(UNCLEAN, "broker 3 leads the one that says true", |one| {
-        one.leader == Some(3)
-    })
-    .await?;
-    let clean = lab
-        .partition_until(CLEAN, "nobody leads the one that says false", |one| {
-            one.leader.is_none()
-        })
-        .await?;
-    let remembered = clean
-        .isr
-        .iter()
-        .chain(&clean.elr)
-        .any(|member| *member != 3);
-    ensure!(
-        remembered && !clean.isr.contains(&3),
-        "who has everything is not forgotten: {clean:?}"
-    );
+    crisis::continue_on_broker_3(lab).await?;
     lab.step("broker 3 leads telemetry-logs; bank-transfers waits");
-    lab.write(Stream::numbers("after", UNCLEAN, 1_500, 1_510))
-        .end()
-        .await?;
-    let first = offset_of(lab, 1_500)?;
-    ensure!(
-        first == 80,
-        "the first record of the new epoch is at {first}"
-    );
-    let still = lab.admin.partition(CLEAN, 0).await?;
-    ensure!(
-        still.leader.is_none(),
-        "the policy is the topic's alone: {still:?}"
-    );
-    let health = lab.admin.health().await?;
-    let named = health.reasons.iter().any(|reason| {
-        let mut sample = reason.sample.iter();
-        sample.any(|one| one.contains(CLEAN))
-    });
-    ensure!(named, "health names the offline partition: {health:?}");
+    wait_until_health_names(lab, CLEAN).await?;
     lab.faults.start_all(&COMPLETE)?;
-    lab.whole().await?;
-    lab.write(Stream::numbers("later", CLEAN, 100, 110))
-        .end()
-        .await?;
-    ensure!(
-        offset_of(lab, 100)? == 100,
-        "the one that waited goes on where it stopped"
-    );
+    crisis::continue_after_recovery(lab).await?;
     // Whoever returned was cut to 80 and has the new records: the comparison of the disks at the
     // end says whether that is so.
     ensure_truncated_by_epochs(lab)
+}
+
+/// Waits until the cluster is unhealthy, and a reason's sample of partitions has one of `topic`.
+pub(super) async fn wait_until_health_names(lab: &Lab, topic: &str) -> Result<()> {
+    lab.until("health names the offline partition", async || {
+        let health = lab.admin.health().await?;
+        let mut samples = health.reasons.iter().flat_map(|reason| &reason.sample);
+        Ok(!health.healthy && samples.any(|sample| sample.contains(topic)))
+    })
+    .await
 }
 
 /// A restarted follower also compares its last batch with the leader's. That repairs a wrong
@@ -136,21 +78,6 @@ fn ensure_truncated_by_epochs(lab: &Lab) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Where a record was acknowledged.
-pub(super) fn offset_of(lab: &Lab, id: u64) -> Result<i64> {
-    let entries = lab.history.entries();
-    let found = entries.iter().rev().find_map(|entry| match entry.event {
-        Event::Wrote {
-            id: this,
-            outcome: Outcome::Acked,
-            offset,
-            ..
-        } if this == id => offset,
-        _ => None,
-    });
-    found.with_context(|| format!("{id} was not acknowledged"))
 }
 
 /// How a record's write ended, and the error if it was none.

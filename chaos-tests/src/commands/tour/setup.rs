@@ -1,0 +1,90 @@
+//! Starts the tour's cluster, without touching any cluster that a tour did not create.
+
+use std::fs::{self, File, TryLockError};
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use kuorum_chaos_tests::chaos::lab::{Lab, Options};
+use kuorum_chaos_tests::cluster::LocalCluster;
+
+/// Marks a directory as a tour's. The running tour holds a lock on this file.
+const MARKER: &str = "tour.lock";
+
+const SETTINGS: [&str; 4] = [
+    // A busy machine must not cause an election. A killed broker is still fenced at once, because
+    // its address refuses connections.
+    "broker.session.timeout.ms=30000",
+    // The stories name the leaders, so leadership must not return to a restarted broker by itself.
+    "leader.return.delay.ms=3600000",
+    // Fewer internal partitions make the restarts quicker.
+    "offsets.topic.num.partitions=3",
+    "transaction.state.log.num.partitions=3",
+];
+
+/// Replaces the previous tour's cluster with a new one. Returns the lock that keeps other tours out
+/// of the directory, and a lab that deletes the cluster when it is dropped.
+pub fn start(folder: &Path, port_base: u16, scale: u64) -> Result<(File, Lab)> {
+    let binaries = LocalCluster::built_binaries()?;
+    let cluster = LocalCluster::at(folder, port_base, &binaries).isolated();
+    delete_previous(&cluster)?;
+    for port in cluster.ports() {
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| {
+            format!("port {port} is not free: choose other ports with TOUR_PORT_BASE=n")
+        })?;
+    }
+    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let lock = lock(folder)?;
+
+    let cluster = cluster.for_test();
+    tokio::task::block_in_place(|| cluster.up(&SETTINGS.join(" ")))?;
+    let options = Options {
+        folder: folder.to_owned(),
+        port_base,
+        binaries,
+        seed: 0,
+        scale,
+        hosts: false,
+        secure: false,
+        soak_time: Duration::ZERO,
+    };
+    Ok((lock, Lab::on(cluster, None, "tour", &options)?))
+}
+
+/// Copies the nodes' logs to a directory beside the cluster's, and returns that directory.
+pub fn keep_logs(lab: &Lab) -> Result<PathBuf> {
+    let mut logs = lab.cluster().directory().canonicalize()?.into_os_string();
+    logs.push("-logs");
+    lab.keep_logs(logs.as_ref())?;
+    Ok(logs.into())
+}
+
+fn delete_previous(cluster: &LocalCluster) -> Result<()> {
+    let folder = cluster.directory();
+    if !folder.join(MARKER).exists() {
+        let has_files = fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
+        ensure!(
+            !has_files,
+            "{} was not created by a tour: choose another directory with TOUR_DIR=path",
+            folder.display()
+        );
+        return Ok(());
+    }
+    let _lock = lock(folder)?;
+    // Without this file the previous tour never started a process, and the script refuses to clean.
+    if folder.join("port_base").exists() {
+        cluster.clean()?;
+    }
+    Ok(())
+}
+
+fn lock(folder: &Path) -> Result<File> {
+    let path = folder.join(MARKER);
+    let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => bail!("another tour is running in {}", folder.display()),
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
