@@ -145,7 +145,8 @@ impl Story<'_> {
         self.leave_one_replica().await?;
         // Create a new topic, and stop the broker before its regular report of which directories
         // hold the new replicas.
-        let topic = json!({ "name": YOUNG, "partitions": BROKERS.len(), "replication_factor": 1 });
+        // Placement prefers the less loaded brokers, so it takes many partitions to reach this one.
+        let topic = json!({ "name": YOUNG, "partitions": 12, "replication_factor": 1 });
         self.operator.post("/topics", &topic).await?;
         eventually(SETTLE, async || {
             let entries = self.cluster.data(broker).list()?;
