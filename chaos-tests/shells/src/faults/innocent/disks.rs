@@ -143,10 +143,12 @@ impl Story<'_> {
     pub(super) async fn volume_missing(&self) -> Result<()> {
         let broker = Machine::Broker(LEADER);
         self.leave_one_replica().await?;
+        // This broker leads every partition, so it gets a new one only after the other two brokers
+        // lead as many.
+        let partitions = 2 * self.cluster.active()?.1.partitions().count() + BROKERS.len();
         // Create a new topic, and stop the broker before its regular report of which directories
         // hold the new replicas.
-        // Placement prefers the less loaded brokers, so it takes many partitions to reach this one.
-        let topic = json!({ "name": YOUNG, "partitions": 12, "replication_factor": 1 });
+        let topic = json!({ "name": YOUNG, "partitions": partitions, "replication_factor": 1 });
         self.operator.post("/topics", &topic).await?;
         eventually(SETTLE, async || {
             let entries = self.cluster.data(broker).list()?;
@@ -170,6 +172,16 @@ impl Story<'_> {
         self.cluster.stop(broker).await?;
         self.cluster.node(broker).disk = volume;
         self.cluster.start(&[broker]);
+        eventually(SETTLE, async || {
+            let (_, image) = self.cluster.active()?;
+            match (image.partitions()).find(|(_, _, partition)| partition.leader.is_none()) {
+                Some((topic, index, _)) => bail!("recovers: {}-{index} has no leader", topic.name),
+                None => Ok(()),
+            }
+        })
+        .await?;
+        // The later checks expect three replicas of every topic.
+        self.operator.delete_topic(YOUNG).await?;
         self.lab.workload.read_back().await?;
         self.operator.reassign(TRANSFERS, &BROKERS).await
     }
