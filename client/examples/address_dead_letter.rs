@@ -1,5 +1,5 @@
-//! A user moves to Jl. A and then to Jl. B. The first change fails and becomes a dead letter;
-//! replaying it restores the old address, unless the later change was dead-lettered too.
+//! A user moves to street A ("Jl. A") and then to street B. Storing A fails, so it becomes a dead
+//! letter. Replaying it overwrites B, unless B was dead-lettered too and is replayed after A.
 //!
 //! Needs a cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example
 //! address_dead_letter`

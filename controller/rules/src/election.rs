@@ -528,7 +528,7 @@ pub fn candidacy(
 }
 
 /// Returns a replica's eligibility for leadership, like [`candidacy`], but assumes that the
-/// replica's log is complete.
+/// replica's log is complete, and ignores whether it has stalled as leader.
 pub(super) fn rank(
     image: &MetadataImage,
     soft: &Heartbeats,

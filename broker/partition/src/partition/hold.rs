@@ -47,8 +47,8 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Whether `replica` has every record that the next leader needs, which are those below
-    /// `handover_offset`. Once the high watermark has reached that offset, every replica counts,
-    /// because a replica that lacks records below the high watermark is never elected cleanly.
+    /// `handover_offset`. Once the high watermark has reached that offset, this is true for every
+    /// replica, because a clean election chooses only replicas that reach the high watermark.
     #[cfg_attr(feature = "mutations", without(HandoverIgnoresBacklog => true))]
     fn has_reached_handover(&self, leader: &Leader, replica: BrokerId) -> bool {
         let (mut followers, offset) = (leader.followers(), self.handover_offset(leader));

@@ -40,8 +40,8 @@ impl Arrivals {
         }
         ends.retain(|&(time, earlier)| earlier < end && at.since(time) < KEPT);
         ends.push((at, end));
-        // Always keep the second newest observation: it bounds the wait of a group that is keeping
-        // up.
+        // Always keep the second newest observation: if a group keeps up, its unread records
+        // arrived after that observation.
         for middle in (1..ends.len().saturating_sub(2)).rev() {
             let (older, newer) = (ends[middle - 1].0, ends[middle + 1].0);
             if newer.since(older) <= MIN_GAP.max(at.since(newer) / 4) {

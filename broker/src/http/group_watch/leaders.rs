@@ -91,8 +91,8 @@ pub(super) struct PartitionOffsets {
     /// Whether the cluster has used transactions, whose markers take up offsets.
     #[serde(default)]
     pub may_have_markers: bool,
-    /// A time at which no unread record had arrived yet. The requesting broker fills in this field,
-    /// not the leader.
+    /// The first unread record is known to have arrived after this time. The requesting broker
+    /// fills in this field, not the leader.
     #[serde(skip)]
     pub absent_at: Option<Timestamp>,
 }

@@ -385,9 +385,8 @@ impl CachedFile {
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // The file was deleted and could not be reopened. A read treats the missing file as
-            // damage. But the broker never writes to a file that it has deleted, so for a write the
-            // missing file is a disk failure.
+            // The broker never writes to a file that it has deleted, so something else removed this
+            // file. Report a disk failure, and not damage as a read would.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

@@ -129,7 +129,8 @@ impl Archive {
     }
 
     /// Returns the restore points inherited from earlier clusters, followed by this cluster's own
-    /// points. Each group is ordered oldest first.
+    /// points. Each cluster's points are ordered oldest first. The earlier clusters are in no
+    /// particular order.
     pub async fn all_points(&self, store: &Store) -> Result<Vec<PointRef>, ArchiveError> {
         let mut points = Vec::new();
         for prefix in self.prefixes(store).iter().rev() {

@@ -48,8 +48,8 @@ pub(super) fn decide(batch: BatchFacts) -> Verdict {
         {
             Verdict::Refuse
         }
-        // The old leader cannot have dropped more batches than a producer has in flight. This
-        // leader has already appended that many, so the gap is real.
+        // A producer has at most five batches in flight. This leader has appended five of its
+        // batches, so no batch that the old leader dropped is outstanding, and the gap is real.
         (ProducerHistory::WroteHere(REMEMBERED_BATCHES..), _) => Verdict::ReportGap,
         (_, library) if library.reorders_batches() => Verdict::DeferGap,
         // A language binding can hide that the client is librdkafka, so every client gets one retry
