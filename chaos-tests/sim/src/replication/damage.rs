@@ -50,10 +50,17 @@ impl Peers for Site<'_, '_> {
     }
 }
 
-/// Supposes that the segment at `base` held the bytes `changed`, and returns whether the log would
-/// then have both a batch with a wrong leader epoch and some other damage. A second wrong epoch
-/// counts as other damage.
-fn hides_an_epoch(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<bool> {
+/// Returns whether recovery could not restore a batch's leader epoch, if the segment at `base` held
+/// the bytes `changed`. No checksum covers that epoch.
+///
+/// If two batches contradict the epoch file, recovery believes the batches. Above the checkpoint
+/// (`is_recent`), it infers an epoch from the neighbouring batches, so nothing else may be damaged.
+fn hides_an_epoch(
+    log: &Log<SimDir>,
+    base: Offset,
+    changed: &[u8],
+    is_recent: bool,
+) -> io::Result<bool> {
     let (mut count, mut is_damaged) = (0, false);
     for segment in log.segments() {
         let name = format!("{:020}.log", segment.base_offset.0);
@@ -72,7 +79,7 @@ fn hides_an_epoch(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result
         let used = &bytes[..bytes.len().min(segment.size_bytes as usize)];
         is_damaged |= !batches(used).all(|batch| batch.is_ok_and(|batch| batch.crc_is_valid()));
     }
-    Ok(count > 1 || (count == 1 && is_damaged))
+    Ok(count > 1 || (count == 1 && is_damaged && is_recent))
 }
 
 impl World {
@@ -80,7 +87,8 @@ impl World {
     pub(super) fn damage(&mut self, victim: BrokerId) {
         let number = self.random.below(self.partitions.len());
         let faults = self.plan.faults;
-        let is_recent = faults.power_cut + faults.power_cut_everywhere == 0;
+        // A broker whose only disk fails loses its power too.
+        let is_recent = faults.power_cut + faults.power_cut_everywhere + faults.disk == 0;
         if !is_recent {
             // After a power cut, damage above the checkpoint looks like a torn write.
             self.checkpoint(victim);
@@ -137,9 +145,7 @@ impl World {
                 let byte = file.read_up_to(1, position)?[0] ^ (1 << self.random.below(8));
                 let mut flipped = file.read_up_to(file.len()? as usize, 0)?;
                 flipped[position as usize] = byte;
-                // No checksum covers a batch's epoch. Above the checkpoint, recovery infers the
-                // epoch from the neighbouring batches, which works only if nothing else is damaged.
-                if is_recent && hides_an_epoch(hosted.lock().partition.log(), base, &flipped)? {
+                if hides_an_epoch(hosted.lock().partition.log(), base, &flipped, is_recent)? {
                     return Ok(None);
                 }
                 file.write_at(&[byte], position)

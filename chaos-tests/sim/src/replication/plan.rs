@@ -292,8 +292,9 @@ impl Plan {
             ..plan.faults
         };
         if seed.is_multiple_of(3) {
-            // Without power cuts, bits also flip above the checkpoints.
+            // Without the faults that cut the power, bits also flip above the checkpoints.
             (plan.faults.power_cut, plan.faults.power_cut_everywhere) = (0, 0);
+            plan.faults.disk = 0;
         }
         plan
     }
