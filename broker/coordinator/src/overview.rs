@@ -40,7 +40,8 @@ pub struct Overview {
     pub subscriptions: Option<BTreeSet<String>>,
     /// The member that reads each partition.
     pub readers: BTreeMap<(String, i32), String>,
-    /// If the group has had members but no offsets: since when, and the topics that they read.
+    /// Set if the group has had members but has no committed offsets. Holds the time when the group
+    /// first had members, and the topics that they subscribed to.
     pub uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 

@@ -71,9 +71,9 @@ pub struct Group<T> {
     /// As in Kafka, this lets a tool delete a group's offsets and still find the group when it goes
     /// on to delete the group itself.
     pub(crate) is_kept: bool,
-    /// Set while the group has no committed offsets: when it first had members, and the topics that
-    /// they last subscribed to. The value outlives the members, which may fail before their first
-    /// commit.
+    /// The time when the group first had members, and the topics that its members last subscribed
+    /// to. Set only while the group has no committed offsets. The value is kept after the members
+    /// leave, because they may fail before their first commit.
     pub(crate) uncommitted: Option<(Timestamp, BTreeSet<String>)>,
 }
 

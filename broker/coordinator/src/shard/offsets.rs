@@ -265,8 +265,8 @@ impl<T> Shard<T> {
         self.settings.offsets_retention = retention;
     }
 
-    /// Expires only the offsets whose retention had ended by `time`, which is the last time at
-    /// which the retention settings were known to be current.
+    /// Limits offset expiry to the offsets whose retention had ended by `time`. The caller passes
+    /// the last time at which the retention settings were known to be current.
     pub fn expire_only_until(&mut self, time: Timestamp) {
         self.expires_until = time;
     }

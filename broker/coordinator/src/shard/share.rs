@@ -25,8 +25,8 @@ impl<T> Shard<T> {
         self.shares.get(id)
     }
 
-    /// Sets the members that have stopped fetching. The next heartbeat gives their partitions to
-    /// other members too.
+    /// Records which members have stopped fetching. The next heartbeat assigns additional members
+    /// to their partitions.
     pub fn set_stalled_members(&mut self, id: &str, members: BTreeSet<String>) {
         if let Some(group) = self.shares.get_mut(id) {
             group.stalled = members;

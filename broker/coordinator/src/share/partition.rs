@@ -49,11 +49,11 @@ pub struct SharePartition {
     recheck_from: Option<Offset>,
     /// Where the next attempt to write dead letters starts.
     letters_from: Offset,
-    /// The maximum number of records that a member may have locked at one time. Only members of a
-    /// key-ordered group that have let a lock expire have an entry.
+    /// Per-member limits on the number of locked records. A member gets a limit only in a
+    /// key-ordered group, and only after one of its locks has expired.
     member_limits: BTreeMap<Arc<str>, usize>,
-    /// How many more consumer polls may be filled with a record that is being retried beyond the
-    /// delivery limit, before the records of other keys get a poll.
+    /// The number of polls that may still go to records that are retried beyond the delivery limit.
+    /// At zero, the next poll goes to ordinary records.
     retry_polls: u8,
     incidents: Incidents,
 }

@@ -62,7 +62,8 @@ pub enum OnFailure {
     /// The failed record blocks the later records with its key until an operator retries or skips
     /// it. If it failed because workers released it, it is also redelivered after each backoff.
     Block,
-    /// The key continues, after the dead letter if the group has a topic for them.
+    /// The later records with the same key are delivered. If the group has a dead-letter topic, the
+    /// failed record is written there first.
     Skip,
 }
 

@@ -185,8 +185,8 @@ impl DeliveryState {
 }
 
 impl StateRange {
-    /// Whether workers have released these records until they reached the delivery limit, and the
-    /// records are still being redelivered.
+    /// Whether these records have reached the delivery limit but are still being redelivered. This
+    /// happens when workers keep releasing them.
     pub fn is_retrying(&self, settings: &ShareSettings) -> bool {
         settings.blocks()
             && match self.state {

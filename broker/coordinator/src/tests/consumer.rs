@@ -629,10 +629,13 @@ fn a_member_that_unsubscribes_while_it_revokes_is_told_at_once() {
     );
 }
 
-/// A member is given all four partitions, then another joins. Each row has the steps that follow,
-/// how many partitions the first member was last assigned, and whether the second member gets its
-/// two partitions. `beat` is a heartbeat that does not list owned partitions. `none`, `half` and
-/// `all` are heartbeats that list that many of the four, and `!` marks a full heartbeat.
+/// The first member is assigned all four partitions, and then a second member joins.
+///
+/// Columns: the steps that follow, the size of the first member's last assignment, and whether the
+/// second member gets its two partitions.
+///
+/// Steps: `beat` is a heartbeat that does not list owned partitions. `none`, `half` and `all` are
+/// heartbeats that list zero, two and four partitions. `!` marks a full heartbeat.
 #[test]
 fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
     for (steps, assigned, is_released) in [
@@ -650,8 +653,8 @@ fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {
         ("all failover half!", 4, false),
         ("all failover half! all! half!", 2, true),
         ("none! rejoin", 2, true),
-        // A member that never takes the partitions is told to revoke them, and its next report
-        // counts as the revocation.
+        // If the member never confirms that it owns the partitions, the coordinator eventually asks
+        // it to revoke them anyway. The member's next report then counts as the revocation.
         ("none! wait none!", 2, false),
         ("none! wait none! none!", 2, true),
         ("none! beat wait beat none!", 4, false),

@@ -19,7 +19,8 @@ use crate::records::consumer::{
 };
 use crate::settings::ConsumerSettings;
 
-/// The protocol of the member that sends a request, with the state that only this protocol has.
+/// Which group protocol the sender of a request uses. Each variant holds the member state that is
+/// specific to its protocol.
 pub(super) enum Sender<'a> {
     Classic(ClassicMetadata),
     Consumer(&'a mut Reports),

@@ -1,11 +1,13 @@
-//! Decides whether the owned partitions that a member lists in a heartbeat (its report) prove that
-//! the member has revoked the other partitions.
+//! Decides whether a member has really revoked a partition. The evidence is the member's report:
+//! the list of owned partitions in its heartbeat.
 //!
-//! librdkafka and Java report the last assignment that they have finished applying, and finish
-//! applying an assignment that they have begun even if a newer one arrives. So a member may still
-//! take a partition that its report omits. Merely waiting for another report is not enough:
-//! librdkafka sends no report if it had not begun to apply the assignment. The member is therefore
-//! offered the partition again, and revokes it only after reporting that it owns the partition
+//! librdkafka and the Java client report the last assignment that they have finished applying. Once
+//! they have begun to apply an assignment, they finish it even if a newer assignment arrives. So a
+//! member may still take a partition that its report omits.
+//!
+//! The coordinator cannot just wait for another report, because librdkafka sends none if it had not
+//! begun to apply the assignment. Instead, the coordinator assigns the partition to the member
+//! again, and asks for the revocation only after the member reports owning the partition
 //! (docs/adr/0047-a-partition-is-acknowledged-before-it-is-released.md).
 
 use std::mem::{replace, take};
@@ -18,26 +20,28 @@ use super::topics::Topics;
 use super::{Heartbeat, JOIN_EPOCH};
 use crate::records::consumer::{Current, Partitions};
 
-/// How long the coordinator waits for a member to confirm that it owns the partitions that it must
-/// revoke.
+/// Before a member revokes partitions, it must confirm that it owns them. This is how long the
+/// coordinator waits for that confirmation.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The owned partitions that one member has listed in its heartbeats. This state is kept only in
-/// memory: a new coordinator assumes that the member has listed nothing, which at worst repeats an
-/// assignment and its revocation.
+/// Tracks which partitions one member has reported owning in its heartbeats.
+///
+/// This state is kept only in memory. A new coordinator assumes that the member has reported
+/// nothing. At worst, it then assigns and revokes the same partitions a second time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reports {
     last: Partitions,
     wait: Wait,
 }
 
-/// The state of the coordinator's wait for a member to confirm that it owns the partitions that it
-/// must revoke.
+/// Before a member revokes partitions, it must confirm that it owns them. This enum tracks the
+/// coordinator's wait for that confirmation.
 #[derive(Clone, Copy, Debug, Default)]
 enum Wait {
     #[default]
     None,
-    /// Since this time, every heartbeat has listed owned partitions, but not those to be revoked.
+    /// Since this time, the member's heartbeats have listed its owned partitions, but the lists
+    /// have omitted the partitions pending revocation.
     Omitted(Monotonic),
     /// Since this time, no heartbeat has listed the member's owned partitions.
     Silent(Monotonic),
@@ -47,9 +51,10 @@ enum Wait {
 }
 
 impl Reports {
-    /// Records the owned partitions that `heartbeat` lists. Returns the member's next state if it
-    /// must keep partitions that it has not acknowledged, and `None` if it can be reconciled as
-    /// usual.
+    /// Records which partitions the member reports owning in `heartbeat`.
+    ///
+    /// If the member must keep some partitions because it has not acknowledged them yet, returns
+    /// the member's next state. Returns `None` if the member can be reconciled as usual.
     #[cfg_attr(feature = "mutations", without(StaleReportsRevoke => None))]
     pub(super) fn keep_unacknowledged(
         &mut self,
@@ -63,9 +68,9 @@ impl Reports {
         let any_exists =
             |partitions: &Partitions| partitions.keys().any(|id| topics.name(*id).is_some());
         let pending = &current.pending_revocation;
-        // If the member last reported owning one of the partitions pending revocation, it has
-        // applied the assignment that contained them. A later report without that partition then
-        // proves that the member has revoked them all.
+        // The partitions pending revocation count as acknowledged if the member's last report
+        // included any of them, because the member must then have applied that assignment. Only
+        // then does a report without these partitions prove that the member has revoked them.
         let is_unacknowledged = any_exists(pending) && common(pending, &self.last).is_empty();
         let Some(owned) = &heartbeat.owned else {
             return (is_unacknowledged && self.is_reminder_due(now)).then(|| restored(current));
@@ -103,9 +108,9 @@ impl Reports {
         Some(next)
     }
 
-    /// Returns whether to assign the partitions pending revocation to the member again. Returns
-    /// `true` only once while the member's heartbeats list no owned partitions, because each such
-    /// assignment restarts the member's rebalance timeout.
+    /// Returns whether the coordinator should assign the partitions pending revocation to the
+    /// member again. Each such assignment restarts the member's rebalance timeout. So this returns
+    /// `true` only once, until a heartbeat lists the member's owned partitions again.
     fn is_reminder_due(&mut self, now: Monotonic) -> bool {
         match self.wait {
             Wait::None | Wait::Omitted(_) => self.wait = Wait::Silent(now),

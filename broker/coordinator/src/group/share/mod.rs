@@ -31,10 +31,11 @@ pub struct ShareGroup {
     /// The assignments of this epoch, once a heartbeat has needed them.
     target: BTreeMap<String, Partitions>,
     last_heartbeats: BTreeMap<String, Monotonic>,
-    /// The members that send heartbeats but have stopped fetching, as far as is known.
+    /// The members that are known to have stopped fetching, although they still send heartbeats.
     pub(crate) stalled: BTreeSet<String>,
-    /// The topics whose state was seen to exist since the group was loaded or last empty. The
-    /// records alone do not prove it: a restore point can have them and lack the state.
+    /// The topics whose share state has been confirmed to exist since the group was loaded or was
+    /// last empty. The group's own records do not prove that the state exists, because a restore
+    /// point can contain the records without the state.
     verified: BTreeSet<TopicId>,
     /// The deadline for which the group is in its shard's timer queue.
     pub(crate) due: Option<Monotonic>,

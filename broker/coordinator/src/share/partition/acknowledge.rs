@@ -14,9 +14,10 @@ impl SharePartition {
     /// Applies one request's acknowledgements for this partition.
     ///
     /// # Errors
-    /// If any acknowledgement is invalid. The request then has no effect, except that it still
-    /// accepts records whose lock has expired. Otherwise a slow worker would repeat a whole poll
-    /// because one of the records has gone to another worker.
+    /// If any acknowledgement is invalid. The request then has no effect, with one exception: an
+    /// Accept still applies to a record whose lock has expired and that has not been redelivered.
+    /// Without this exception, a whole poll of a slow worker would be processed again just because
+    /// one of its records went to another worker.
     pub fn acknowledge(
         &mut self,
         member: &str,

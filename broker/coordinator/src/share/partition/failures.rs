@@ -78,9 +78,9 @@ impl SharePartition {
         resolved
     }
 
-    /// Returns the offset of the first failed record that retention must keep until the record is
-    /// written to the dead-letter topic. If such writes are failing (`letters_fail`), records that
-    /// only wait for that write are not kept.
+    /// Returns the offset of the first failed record that must still be dead-lettered. Retention
+    /// must keep that record. If writes to the dead-letter topic are failing (`letters_fail`), only
+    /// the blocked records count, and not the records that are already queued for writing.
     pub fn retention_hold(&self, letters_fail: bool) -> Option<Offset> {
         self.settings.dead_letter_topic.as_ref()?;
         let blocked = self
@@ -101,9 +101,9 @@ impl SharePartition {
         self.resolve_range(Resolution::Skip, Offset::ZERO, end.plus(-1))
     }
 
-    /// Returns the ranges of blocked records between `from` and `to` that no worker has locked. A
-    /// record that a worker is retrying keeps its lock, because the later records of its key must
-    /// not be delivered meanwhile.
+    /// Returns the ranges of blocked records between `from` and `to`, leaving out locked records. A
+    /// locked record is being retried by a worker, and the later records with its key must not be
+    /// delivered until that attempt ends.
     fn blocked_ranges(&self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         let blocked = self
             .window

@@ -17,7 +17,8 @@ pub(super) struct Keys {
     pauses: BTreeMap<Arc<str>, Pause>,
 }
 
-/// Keys whose records are not delivered, because one member may still have a duplicate to process.
+/// A set of keys whose delivery is paused, because one member may still have to process a duplicate
+/// record with one of these keys.
 #[derive(Debug, Default)]
 struct Pause {
     keys: BTreeSet<KeyHash>,
@@ -96,8 +97,7 @@ impl Keys {
         })
     }
 
-    /// Returns the earliest time at which paused keys resume, and the member that they were paused
-    /// for.
+    /// Returns when the next pause of keys ends, and the member that caused the pause.
     pub fn next_resume(&self) -> Option<(Monotonic, Arc<str>)> {
         let (member, pause) = self.pauses.iter().min_by_key(|(_, pause)| pause.until)?;
         Some((pause.until, Arc::clone(member)))

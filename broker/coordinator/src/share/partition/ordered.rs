@@ -57,9 +57,9 @@ impl SharePartition {
             .next_last_delivery(isolation)
             .filter(|_| max_records > 0)
         {
-            // A record on its last delivery attempt goes only to a member that has no records
-            // locked. Return without adding other records, or a member that prefetches would always
-            // have some locked.
+            // A record on its last delivery attempt goes only to a member that holds no locks.
+            // Offer no other records meanwhile. Otherwise a member that prefetches would always
+            // hold some locks, and would never get this record.
             if self.window.locked_by(member).next().is_none() && self.free_locks() > 0 {
                 heads.push(last);
             }
@@ -78,8 +78,8 @@ impl SharePartition {
         heads
     }
 
-    /// Returns the next record that must be delivered alone in a poll, chosen among the oldest
-    /// records of the keys. Records that are retried beyond the delivery limit take turns with
+    /// Returns the next record that must be delivered alone in a poll. Only the oldest record of
+    /// each key is a candidate. Records that are retried beyond the delivery limit take turns with
     /// ordinary records, so that neither kind starves the other.
     fn next_last_delivery(&self, isolation: Isolation) -> Option<Offset> {
         let heads = self.window.available_heads();
@@ -141,13 +141,13 @@ impl SharePartition {
         }
     }
 
-    /// Pauses the keys of the records that were sent to `member` again while it held their lock.
+    /// Pauses the key of each record that `member` has received twice under the same lock.
     ///
-    /// Java's consumer can fetch a record in a new session while the application processes the copy
-    /// from the old session. The consumer then acknowledges the first copy and hands the second
-    /// copy to the application, and that copy must not be processed after the key's next record. An
-    /// acknowledgement does not say which copy it is for, but the consumer fetches again only when
-    /// it has no records left.
+    /// Java's consumer can fetch a record in a new session while the application is processing the
+    /// copy from the old session. The consumer then acknowledges the first copy and passes the
+    /// second copy to the application. The key's next record must not be processed before that
+    /// second copy. An acknowledgement does not say which copy it is for, so the pause lasts until
+    /// the member's next fetch. The consumer fetches only when it has no records left.
     pub(super) fn pause_repeated_keys(&mut self, member: &str, from: Offset, to: Offset, now: Now) {
         let until = now.monotonic + self.settings.lock_duration;
         let spans = self.window.overlapping(from, to);

@@ -25,8 +25,8 @@ pub(super) struct Span {
     pub origin: (Offset, Offset),
     /// The log no longer has the records. They remain for their lock or their dead letter.
     pub removed: bool,
-    /// Set once a delivery ended without an acknowledgement: the maximum size of a poll that
-    /// includes one of these records.
+    /// The maximum size of a poll that includes one of these records. Set after a delivery of the
+    /// records has ended without an acknowledgement.
     pub max_poll: Option<u32>,
     /// The member whose lock on these records expired. That member may still accept the records
     /// until they are delivered again.
@@ -36,7 +36,7 @@ pub(super) struct Span {
     pub repeated: bool,
 }
 
-/// How a delivery ended without an accept or a reject.
+/// The ways in which a delivery can end when the records are neither accepted nor rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The worker released the records explicitly, which shows that they did not crash the worker.
@@ -62,8 +62,8 @@ pub(super) struct Lock {
     pub until: Monotonic,
     /// False once the holder's session is lost. It must then fetch the record again.
     pub connected: bool,
-    /// Whether the lock was granted before this share-partition was loaded. If such a lock is lost,
-    /// the broker is to blame and not the worker.
+    /// Whether the lock was granted before this share-partition was loaded. If such a lock expires,
+    /// the worker is not at fault, so the delivery does not count as an attempt.
     pub inherited: bool,
 }
 
@@ -100,8 +100,8 @@ impl DeliveryLimit {
         span.ended_attempts() >= self.attempts - 1
     }
 
-    /// Whether workers have released the records of `span` until they reached the delivery limit,
-    /// and the records are still being redelivered.
+    /// Whether the records of `span` have reached the delivery limit but are still being
+    /// redelivered. This happens when workers keep releasing them.
     pub fn is_retrying(self, span: &Span) -> bool {
         let is_parked = matches!(span.state, State::Blocked(_) | State::LetterDue(..));
         self.blocks && !is_parked && span.ended_attempts() >= self.attempts

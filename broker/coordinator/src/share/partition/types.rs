@@ -41,16 +41,16 @@ pub struct FetchLimits {
     pub record_limit: bool,
 }
 
-/// How certain it is that a record added to this fetch reaches the application in a poll of its
-/// own. A record's last delivery attempt needs such a poll.
+/// Says whether a record that is added to this fetch would be alone in the application's poll. A
+/// record must be alone in its poll on its last delivery attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// The fetch response already has records of another partition, so the record would share its
     /// poll.
     None,
-    /// The response is empty, but the member has just started. If the member is in a crash loop,
-    /// other brokers may be sending it the record that crashes it, and its client may merge their
-    /// responses with this one.
+    /// The response is empty, but the member has just started and may be in a crash loop. Another
+    /// broker may be sending the member the record that causes the crashes, and the client may
+    /// merge both responses into one poll.
     Response,
     /// The response is empty, and the member has been running for a while.
     Poll,

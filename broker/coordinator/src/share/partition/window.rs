@@ -33,7 +33,7 @@ pub(super) struct Window {
     heads: Heads,
 }
 
-/// The available records that are the oldest of their key. Paused keys are left out.
+/// The oldest record of each key, if that record is available and the key is not paused.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
     /// The records that may share a poll with other records.

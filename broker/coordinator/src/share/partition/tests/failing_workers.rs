@@ -182,8 +182,8 @@ fn the_backoff_keeps_doubling_beyond_the_limit() {
 
 #[test]
 fn retries_and_new_records_take_turns() {
-    // Each row has the worker's acknowledgement of retried records, and one letter per poll: `r` if
-    // it delivers a retried record, `n` if it delivers new records.
+    // Columns: how the worker acknowledges retried records, and the expected polls. In the polls,
+    // `r` delivers a retried record and `n` delivers new records.
     for (answer, expected) in [(ACCEPT, "rrrrnrrnn"), (RELEASE, "rnrnrnrnr")] {
         let mut queue = Queue::ordered("abcdef", |settings| settings.delivery_limit = 2);
         while let [first, .., last] | [first @ last] = offsets(&queue.acquire("m", 9))[..] {
@@ -206,7 +206,8 @@ fn retries_and_new_records_take_turns() {
     }
 }
 
-// Retries must not wait for a poll without new records, because steady traffic leaves no such poll.
+// Under steady traffic every poll could be filled with new records, so retries must not wait for an
+// idle poll.
 #[test]
 fn a_queue_with_steady_traffic_catches_up_within_a_minute_after_an_outage() {
     const POLL_MS: u64 = 100;
