@@ -127,8 +127,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// it either was the leader or completed the divergence check as a follower. Only epochs since
     /// the broker started count.
     reconciled_epoch: Option<LeaderEpoch>,
-    /// The leader that this replica was following when its log was last empty, if that was since
-    /// the broker started.
+    /// The leader that this replica was following when its log was last empty. `None` if the
+    /// replica has not followed a leader with an empty log since the broker started.
     copied_from: Option<Source>,
     /// The log's offsets as they were just before a disk failure. They are saved here because a log
     /// that failed during a truncation can no longer report its offsets reliably.
@@ -439,8 +439,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// If this replica leads, tells it that this broker can reach neither the active controller nor
-    /// `brokers`.
+    /// Notes that this broker can reach neither the active controller nor `brokers`. Does nothing
+    /// unless this replica is the leader.
     pub fn on_unreachable(&mut self, brokers: &Replicas, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.on_unreachable(brokers, now.monotonic);

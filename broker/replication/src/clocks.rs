@@ -1,8 +1,9 @@
-//! Decides which wall clock a broker trusts, and which time it uses to decide that data has expired
-//! (the expiry time).
+//! Decides which wall clock a broker trusts, and maintains the expiry time. The expiry time is the
+//! current time as retention and other expiry checks see it.
 //!
-//! Invariant: the expiry time jumps forward only to a time that the controllers have confirmed for
-//! [`JUMP_DELAY`]. Until then the expiry time keeps running from the earlier time.
+//! Invariant: if the wall clock jumps forward, the expiry time follows only after the controllers
+//! have confirmed the new time for [`JUMP_DELAY`]. Until then, the expiry time keeps running as if
+//! the jump had not happened.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,12 +47,13 @@ impl ExpiryClock {
         Self { origin, next: None }
     }
 
-    /// Returns the clock of a broker that has just started. The broker cannot know whether clocks
-    /// jumped before, so it takes the earliest time among its machine, the controllers and the
-    /// other brokers.
+    /// Returns the expiry clock for a broker that has just started. The broker cannot know whether
+    /// the clocks jumped before it started. So it takes the earliest of the times on its own
+    /// machine, the controllers and the other brokers.
     ///
-    /// With another broker's time, it also takes over that broker's deadline for switching to the
-    /// later time. Otherwise brokers that restart in turn would pass the earlier time on forever.
+    /// If it takes another broker's time, it also takes that broker's deadline for switching to the
+    /// later time. Otherwise, brokers that restart in turn could pass the earlier time to each
+    /// other forever.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(RestartTrustsOwnClock => Self::new(own)))]
     pub fn at_start(
@@ -72,8 +74,8 @@ impl ExpiryClock {
         ClockJumpExpiresAtOnce => *self = Self::new(confirmed)
     ))]
     pub fn on_confirmed(&mut self, confirmed: WallOrigin, now: Monotonic) {
-        // A second forward jump of the clock does not restart the `JUMP_DELAY` wait, or the expiry
-        // clock of a machine that is suspended every few hours would never catch up.
+        // A second forward jump of the clock does not restart the `JUMP_DELAY` wait. If it did, the
+        // expiry clock would never catch up on a machine that is suspended every few hours.
         if let Some((next, _)) = self.next.take_if(|(_, due)| *due <= now) {
             self.origin = next;
         }
@@ -91,14 +93,15 @@ impl ExpiryClock {
         self.origin
     }
 
-    /// Returns how long until this clock switches to a later confirmed time, if there is such a
-    /// time.
+    /// Returns the time left until this clock jumps forward to a confirmed time, or `None` if no
+    /// jump is pending.
     #[must_use]
     pub fn remaining(&self, now: Monotonic) -> Option<Duration> {
         self.next.map(|(_, due)| due.since(now))
     }
 
-    /// Describes this clock for another broker, whose monotonic clock differs.
+    /// Converts this clock into a report for another broker. The report contains no monotonic
+    /// times, because they mean nothing in another process.
     #[must_use]
     pub fn to_report(&self, now: Monotonic) -> ExpiryTime {
         let millis_until = |due: Monotonic| due.since(now).as_millis() as u64;

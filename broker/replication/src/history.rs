@@ -10,8 +10,8 @@ use kuorum_protocol::{BrokerId, Offset};
 
 use crate::follower::LogView;
 
-/// The leader that a follower copies from, and how far compaction has removed tombstones and
-/// markers from that leader's log.
+/// Identifies the leader that a follower copies from, together with that leader's progress in
+/// compacting away tombstones and transaction markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     pub leader: BrokerId,
@@ -29,11 +29,13 @@ impl Source {
                 .any(|batch| batch.base_offset() < self.purged && lacks_records(&batch))
     }
 
-    /// Whether `log` must be fetched again from the start instead of being extended with `records`.
-    /// The log may hold records whose tombstone or marker the leader has already removed. `began`
-    /// is the source that the log was copying from when it was last empty. If that is this source,
-    /// the log holds no such records, because the leader removed them before their tombstones and
-    /// markers.
+    /// Whether the follower must fetch `log` again from the start instead of appending `records`.
+    /// This is necessary if the leader may have compacted away a tombstone or marker that applies
+    /// to a record in `log`.
+    ///
+    /// `began` is the source that the follower was copying from when `log` was last empty. If
+    /// `began` equals `self`, the log is safe: the leader removes records before their tombstones
+    /// and markers, so the follower never received those records.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(FollowerSkipsPurges => false))]
     pub fn outdates(self, log: &LogView, began: Option<Self>, records: &[u8]) -> bool {

@@ -1,10 +1,10 @@
-//! Decides when a broker holds `acks=1` writes instead of appending them: while it may have been
-//! deposed, and while a change of leader is planned. To hold a write is to delay it. An `acks=1`
-//! write is acknowledged when only the leader has it, so the next leader could lack the write.
+//! Decides when a broker holds (delays) `acks=1` writes instead of appending them. Writes are held
+//! while the broker may have been deposed, and while a change of leader is planned. An `acks=1`
+//! write is acknowledged before it is replicated, so the next leader could lack it.
 //!
 //! Invariant: once this broker has reported a partition's possible next leaders to the controller,
-//! the partition's writes stay held until this broker has applied the outcome of the election, or
-//! until no controller has answered for [`OUTAGE_WAIT`].
+//! the partition's writes stay held. They resume only when this broker has applied the outcome of
+//! the election, or when no controller has answered for [`OUTAGE_WAIT`].
 
 #[cfg(test)]
 mod tests;
@@ -16,12 +16,12 @@ use kuorum_metadata::rpc::HeartbeatReply;
 use kuorum_metadata::rpc::hold::{HoldReport, HoldRequest, HoldRequestId, Successors};
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 
-/// How long a broker whose controller session may have expired delays `acks=1` writes while no
-/// controller answers. After this time, the controllers are more likely to be down than electing
-/// new leaders, so writes resume.
+/// A broker delays `acks=1` writes when its controller session may have expired. If no controller
+/// answers for this long, the writes resume, because the controllers are then more likely to be
+/// down than to be electing new leaders.
 pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
-/// How long after a broker begins to delay `acks=1` writes it refuses the waiting ones. This
-/// exceeds [`OUTAGE_WAIT`], so that an outage of the controllers causes no refused writes.
+/// Once `acks=1` writes have been delayed for this long, the broker refuses them. This exceeds
+/// [`OUTAGE_WAIT`], so that an outage of the controllers causes no refused writes.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
 /// How often [`Holds::tick`] is due while the broker's session with the controller may have
 /// expired.
@@ -37,9 +37,9 @@ type Key = (TopicId, PartitionIndex);
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
     session: Session,
-    /// Set from when a heartbeat reply says that this broker is fenced until the replicas have
-    /// applied that change. Contains the metadata offset to wait for, and the time since which
-    /// `acks=1` writes have been delayed.
+    /// Set when a heartbeat reply says that this broker is fenced, and cleared when the replicas
+    /// have applied that change. Contains the metadata offset to wait for, and the time when the
+    /// broker began to delay `acks=1` writes.
     fenced: Option<(i64, Monotonic)>,
     planned: BTreeMap<Key, Planned>,
     request: Option<HoldRequestId>,
@@ -73,8 +73,8 @@ struct Planned {
 }
 
 impl Holds {
-    /// Returns since when the `acks=1` writes to a partition have been delayed, or `None` if they
-    /// may be appended.
+    /// Returns when the broker began to delay a partition's `acks=1` writes, or `None` if they may
+    /// be appended now.
     #[must_use]
     pub fn held_since(&self, key: Key, now: Monotonic) -> Option<Monotonic> {
         let planned = (self.planned.get(&key)).filter(|_| self.session != Session::Outage);
@@ -103,8 +103,8 @@ impl Holds {
             };
             return;
         };
-        // A broker is unfenced only after it has applied its fencing, so a reply that says
-        // "unfenced" needs no wait for the metadata.
+        // Only a "fenced" reply makes writes wait for the metadata. The controller unfences a
+        // broker only after the broker has applied the metadata change that fenced it.
         if reply.fenced {
             let since = self.in_doubt_since(now).unwrap_or(now);
             self.fenced = Some((request.metadata_offset, since));
@@ -154,8 +154,8 @@ impl Holds {
         knows_fencing || self.planned.len() < before
     }
 
-    /// Updates how long no controller has answered. Returns whether that time has just reached
-    /// `OUTAGE_WAIT`, so that the delayed `acks=1` writes may resume.
+    /// Checks how long the controllers have been silent. Returns `true` if the silence has just
+    /// reached `OUTAGE_WAIT`, in which case the delayed `acks=1` writes may resume.
     pub fn tick(&mut self, now: Monotonic) -> bool {
         let since = match self.session {
             Session::Valid { until } if now >= until => now,
@@ -182,8 +182,8 @@ impl Holds {
         }
     }
 
-    /// Returns the partitions for which the controller is waiting to learn the possible next
-    /// leaders. Each comes with the controller's request that began delaying its writes.
+    /// Returns the partitions whose possible next leaders the controller is waiting for. Each
+    /// partition is paired with the id of the controller request that began to delay its writes.
     pub fn awaited(&self) -> impl Iterator<Item = (Key, HoldRequestId)> + '_ {
         (self.open_holds()).map(|(key, planned)| (*key, planned.began_by))
     }
@@ -196,9 +196,11 @@ impl Holds {
         in_force.filter(|(_, planned)| planned.ends_at.is_none())
     }
 
-    /// Stores the possible next leaders (`successors`) for an item of [`Self::awaited`]. They are
-    /// ignored if the partition's writes have resumed since, because more writes may have been
-    /// acknowledged. Returns whether the next heartbeat's report has changed.
+    /// Stores the possible next leaders (`successors`) for an item of [`Self::awaited`]. Returns
+    /// whether this changes the report in the next heartbeat.
+    ///
+    /// Does nothing if the partition's writes have resumed in the meantime, because `successors`
+    /// may then lack newly acknowledged writes.
     pub fn set_successors(&mut self, item: (Key, HoldRequestId), successors: Successors) -> bool {
         let (key, began_by) = item;
         let planned = self.planned.get_mut(&key);
@@ -229,13 +231,13 @@ impl Holds {
     }
 }
 
-/// Returns the time at which to refuse an `acks=1` write to a partition whose writes have been
-/// delayed `since` the given time.
+/// Returns the time at which to refuse a delayed `acks=1` write. `since` is when the broker began
+/// to delay the partition's writes.
 ///
-/// The wait is counted from `since`, not from the write's arrival, so that the requests that queue
-/// on a connection do not each wait in turn. The wait ends before the request's `timeout`, after
-/// which a client would send the batch again and both copies could be appended. Clients may leave
-/// that timeout at zero.
+/// The wait is counted from `since` and not from the write's arrival. Otherwise the requests that
+/// queue on a connection would each wait in turn. The wait also ends before the request's
+/// `timeout`, because the client would then resend the batch and both copies could be appended. A
+/// `timeout` of zero is ignored, because some clients do not set it.
 #[must_use]
 pub fn refuse_at(since: Monotonic, timeout: Duration) -> Monotonic {
     match timeout.is_zero() {

@@ -120,9 +120,9 @@ pub struct IsrProposal {
     /// The leader's recovery state after an unclean election (KIP-704). It is always `Recovered`,
     /// because a leader proposes ISR changes only once its log is usable.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// The high watermark, if the leader's records reach no follower. The controller may then
-    /// replace the leader, unless nothing has been committed since the controller last replaced a
-    /// stalled leader.
+    /// Set to the high watermark if the leader is stalled, which means that no follower receives
+    /// its records. The controller may then replace the leader. After replacing one stalled leader,
+    /// the controller replaces another only if records have been committed in between.
     pub stalled_at: Option<Offset>,
 }
 

@@ -1,9 +1,9 @@
-//! Decides which records to salvage (copy aside for an operator to recover) among those that a
-//! leader acknowledged with `acks=1`.
+//! Decides which records to salvage (copy aside for an operator to recover) after a leader has
+//! acknowledged them with `acks=1`.
 //!
-//! The end offset of these records is kept only in memory. A shutdown therefore salvages the
-//! uncommitted records, and the next process reads the end offset from the salvaged copy and then
-//! deletes the copy.
+//! The end offset of the acknowledged records is kept only in memory. To preserve it across a
+//! restart, a shutdown salvages the records that are still uncommitted. The next process reads the
+//! end offset from the salvaged copy, and then deletes the copy.
 
 use kuorum_protocol::{BrokerId, Now, Offset};
 use kuorum_storage::salvage::{Item, SalvageOutcome};
@@ -13,8 +13,9 @@ use super::salvager::{Loss, SalvageReason};
 use super::{Partition, Role};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Returns the uncommitted records from `first` on that this replica may have acknowledged with
-    /// `acks=1`. Batches do not record their acks, so other records in the same range are included.
+    /// Returns the range of uncommitted records from `first` on that this replica may have
+    /// acknowledged with `acks=1`. A batch does not store its `acks` setting, so the range can also
+    /// include records that were written with another setting.
     #[cfg_attr(feature = "mutations", without(AcknowledgedAloneNotSalvaged => None))]
     pub(super) fn loss_of_acknowledged(&self, first: Offset) -> Option<Loss> {
         let (first, end) = (first.max(self.high_watermark), self.acknowledged_alone);
@@ -68,8 +69,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Restores the end offset of the records that an earlier process acknowledged with `acks=1`,
-    /// from `item`, a copy of records that were set aside for recovery but are still in the log.
+    /// After a restart, restores the end offset of the records that were acknowledged with
+    /// `acks=1`. The offset is read from `item`, a salvaged copy of records that are still in the
+    /// log.
     pub(crate) fn recall_acknowledged_alone(&mut self, item: &Item) {
         if item.is_acknowledged_alone() {
             let end = item.complete.then_some(item.end_offset);

@@ -71,7 +71,8 @@ pub struct PlannedUpload {
     limits: RetentionLimits,
 }
 
-/// Whether `cleanup.policy` includes `delete`, then `retention.ms`, then `retention.bytes`.
+/// A topic's retention settings: whether `cleanup.policy` includes `delete`, the value of
+/// `retention.ms`, and the value of `retention.bytes`.
 type RetentionLimits = (bool, Option<i64>, Option<i64>);
 
 impl PlannedUpload {
@@ -383,7 +384,7 @@ impl<D: Dir, T> Partition<D, T> {
             && (!plan.rewrites() || self.log.history() == plan.history)
     }
 
-    /// Whether the topic's retention settings are still those from which the upload was planned.
+    /// Whether the topic's retention settings are unchanged since the upload was planned.
     #[must_use]
     pub fn has_retention_of(&self, plan: &PlannedUpload) -> bool {
         self.retention_limits() == plan.limits

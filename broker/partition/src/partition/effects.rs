@@ -75,8 +75,8 @@ pub struct Truncation {
     /// Whether committed records were truncated although there was no unclean leader election. That
     /// can happen only if a disk has lost or changed data.
     pub unexplained: bool,
-    /// Whether the only reason for copying records aside (salvaging them) was that this replica had
-    /// acknowledged them with `acks=1`.
+    /// Whether the records were salvaged (copied aside) only because this replica had acknowledged
+    /// them with `acks=1`.
     pub acknowledged_alone: bool,
 }
 

@@ -28,8 +28,8 @@ pub enum ProduceError {
     /// Fewer than min.insync.replicas are in sync; nothing was appended.
     #[error("not enough replicas are in sync")]
     NotEnoughReplicas,
-    /// The leader has been delaying `acks=1` writes `since` this time, because its leadership may
-    /// be changing. Nothing was appended.
+    /// The leader is delaying `acks=1` writes, because its leadership may be changing. `since` is
+    /// when the delay began. Nothing was appended.
     #[error("the leader is being replaced, or may have been; nothing was appended")]
     Held { since: Monotonic },
     /// The batch was appended and replicated, but the ISR has since shrunk below

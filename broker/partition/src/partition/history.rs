@@ -29,9 +29,11 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.config().compact || self.log.cleaned() > self.log.start_offset()
     }
 
-    /// Returns the offset at which to fetch this log's last batch from the leader, to compare the
-    /// two copies. The leader treats the fetch offset as this log's end, so the offset must be the
-    /// start of a batch, or the high watermark could land inside a batch. Reads the disk.
+    /// Returns the fetch offset for requesting the leader's copy of this log's last batch, so that
+    /// the two copies can be compared. Reads the disk.
+    ///
+    /// The offset must be the start of a batch. The leader treats the fetch offset as this log's
+    /// end, so any other offset could put the high watermark inside a batch.
     pub(super) fn compared_offset(&self) -> Offset {
         let (end, last) = (self.log.end_offset(), self.log.end_offset().plus(-1));
         let bytes = self.log.read(last, end, 1, true).unwrap_or_default();
@@ -85,9 +87,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.cut(cut, now, fx);
     }
 
-    /// Empties the log if the fetched records show that the leader has compacted away tombstones or
-    /// markers that this log never received, and returns whether the log was emptied. Otherwise the
-    /// caller must append the records.
+    /// Empties the log if it may have missed tombstones or transaction markers that the leader has
+    /// since compacted away. Returns whether the log was emptied. If it was not, the caller must
+    /// append the fetched records.
     pub(super) fn restart_if_outdated(
         &mut self,
         fetched: &Fetched,

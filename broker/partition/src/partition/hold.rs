@@ -1,9 +1,9 @@
-//! A leader's part in holding (delaying) `acks=1` writes while its leadership may change: see
+//! Holds (delays) a leader's `acks=1` writes while its leadership may change. See
 //! [`kuorum_replication::hold`].
 //!
-//! Invariant: one lock covers checking for a hold, appending the write and recording its end
-//! offset. So once a hold has begun, the replicas that the leader proposes as its successors have
-//! every record that it acknowledged.
+//! Invariant: checking for a hold, appending the write and recording its end offset all happen
+//! under one lock. So no write can slip in after a hold has begun, and the proposed next leaders
+//! have every acknowledged record.
 
 use kuorum_metadata::rpc::hold::Successors;
 use kuorum_protocol::{BrokerId, Monotonic, Offset};
@@ -22,15 +22,15 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn check_not_held(&self, holds: &Holds, now: Monotonic) -> Result<(), ProduceError> {
         let key = (self.identity.topic_id, self.identity.index);
         match holds.held_since(key, now) {
-            // With a single replica there is no need to delay the write: no other replica can
-            // become leader without it.
+            // With a single replica there is no need to delay the write, because no other replica
+            // can become the leader.
             Some(since) if self.known.replicas.len() > 1 => Err(ProduceError::Held { since }),
             _ => Ok(()),
         }
     }
 
-    /// Returns the replicas that can become leader without losing a record that was acknowledged
-    /// with `acks=1`, as of the leader epoch that this replica knows.
+    /// Returns the replicas that can become leader without losing any acknowledged `acks=1` write.
+    /// The result includes the latest leader epoch that this replica has seen.
     #[must_use]
     pub fn successors(&self) -> Successors {
         let me = self.identity.me;
@@ -46,9 +46,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Whether `replica` has every record that the next leader needs, which are those below
-    /// `handover_offset`. Once the high watermark has reached that offset, this is true for every
-    /// replica, because a clean election chooses only replicas that reach the high watermark.
+    /// Whether `replica` can become leader without losing the records below `handover_offset`.
+    ///
+    /// Once the high watermark has reached that offset, the result is `true` for every replica.
+    /// This is safe because a clean election only chooses a replica that has all committed records.
     #[cfg_attr(feature = "mutations", without(HandoverIgnoresBacklog => true))]
     fn has_reached_handover(&self, leader: &Leader, replica: BrokerId) -> bool {
         let (mut followers, offset) = (leader.followers(), self.handover_offset(leader));

@@ -198,12 +198,12 @@ impl<D: Dir, T> Partition<D, T> {
         deletion.filter(|_| self.log.failure().is_none())
     }
 
-    /// Plans the jobs that delete the segments below the high watermark that are past retention.
-    /// Returns what they will delete.
+    /// Plans the deletion of the expired segments below the high watermark, and returns what will
+    /// be deleted.
     ///
-    /// Only a leader moves the log start, and only if `is_confirmed`, which means that its cluster
-    /// metadata is known to be no older than `now`. Otherwise only the segments below the log start
-    /// are deleted.
+    /// `is_confirmed` says that this broker's cluster metadata was current at `now`. Only a leader
+    /// with confirmed metadata moves the log start. Any other replica deletes only the segments
+    /// that are already below the log start.
     pub fn begin_delete_expired(
         &mut self,
         now: Now,
@@ -218,8 +218,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.follow_committed_start();
         let has_waited = |since: &mut Monotonic| now.monotonic.since(*since) >= MAX_HOLD_WAIT;
         self.retention_hold.unknown_since.take_if(has_waited);
-        // Retention does not move the log start if a mirror's source cluster or a committed
-        // metadata change sets it.
+        // Retention must not move the log start if something else controls it: the source cluster
+        // for a mirrored topic, or the controllers for a tiered topic.
         let moves_start = self.is_leader() && self.has_own_retention() && !self.commits_start();
         let until = match moves_start && is_confirmed {
             true if self.retention_hold.from.is_some() || self.is_retention_hold_unknown() => {
@@ -238,9 +238,9 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Makes retention keep the records from `from` on, which have failed in a share group and must
-    /// still be dead-lettered. If this limit has stopped retention since the last call, returns the
-    /// offset up to which retention wanted to delete.
+    /// Stops retention at `from`, the first record that has failed in a share group and must still
+    /// be dead-lettered. If retention has run into this limit since the last call, returns the
+    /// offset up to which it would otherwise have deleted.
     pub fn hold_retention(&mut self, from: Option<Offset>) -> Option<Offset> {
         self.retention_hold.from = from;
         self.retention_hold.wanted.take()
@@ -297,9 +297,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// See [`kuorum_storage::Log::begin_purge`]. A replica that has not caught up keeps the files
-    /// of its deleted segments unless the disk `is_short` of space. It may be fetching its whole
-    /// log again, and those files may hold the old log.
+    /// See [`kuorum_storage::Log::begin_purge`]. A replica that has not caught up may be fetching
+    /// its whole log again, and the files of its deleted segments may hold the old log. Such a
+    /// replica therefore keeps these files, unless the disk `is_short` of space.
     pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
         if !matches!(self.role, Role::Failed(_))
             && (is_short || self.has_caught_up())

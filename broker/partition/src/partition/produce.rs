@@ -35,10 +35,10 @@ pub struct Appended {
 pub enum ProducerHistory {
     /// The partition has had no other leader, so no earlier leader can have dropped a batch.
     NoEarlierLeader,
-    /// The log has no sequence number for the producer, and accepts any.
+    /// The log has no sequence number for the producer, so it accepts any sequence number.
     Unknown,
-    /// The number of the producer's cached recent batches that were appended in the current leader
-    /// epoch.
+    /// The log has a sequence number for the producer. The value says how many of the producer's
+    /// cached batches were appended in the current leader epoch.
     WroteHere(usize),
 }
 
@@ -116,9 +116,9 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Whether the log has all of the producer's batches with sequence numbers before those of
-    /// `batch`. For a transactional batch the result is `false`, because the log cannot tell: an
-    /// aborted transaction may have used their sequences.
+    /// Whether the log has every batch that the producer sent before `batch`, judging by sequence
+    /// numbers. Always `false` for a transactional batch, because the earlier sequence numbers in
+    /// the log may belong to an aborted transaction.
     pub fn has_predecessors_of(&self, batch: &BatchView<'_>) -> bool {
         !batch.is_transactional()
             && self.knows_sequence_of(batch.producer_id())
@@ -177,10 +177,11 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Delays a response that would be wrong from a deposed leader, such as a sequence gap, until
-    /// the controllers confirm that this replica still leads. `token` then completes with `Ok`,
-    /// meaning that the caller may send the response. If it completes with an error, the caller
-    /// sends that one instead.
+    /// Delays a response until the controllers confirm that this replica is still the leader. This
+    /// is for responses that a deposed leader could get wrong, such as reporting a sequence gap.
+    ///
+    /// If `token` completes with `Ok`, the caller may send the response. If it completes with an
+    /// error, the caller sends that error instead.
     #[cfg_attr(feature = "mutations", without(
         GapsUnconfirmed if matches!(self.role, Role::Leader(_))
             => fx.completed.push((token, Ok(())))

@@ -1,8 +1,9 @@
-//! Refill: gives a replica that was restored from the archive the older records that only the
-//! archive has.
+//! Downloads a restored replica's older records from the archive into its local log. This is called
+//! a refill.
 //!
-//! Invariant: the replica serves and replicates throughout. The partition stops reading from the
-//! archive only once every replica has reported a log that begins at the log start.
+//! Invariant: the replica keeps serving and replicating during a refill. The partition stops
+//! reading from the archive only after every replica has reported that its local log begins at the
+//! log start offset.
 
 use std::ops::Range;
 
@@ -22,8 +23,8 @@ pub struct Refill {
 }
 
 impl Refill {
-    /// Estimates the size of the download. The archived size is prorated by offsets, because the
-    /// replica already has the records of the later chunks.
+    /// Estimates the size of the download. The replica already has the newest archived records, so
+    /// the archived size is scaled by the fraction of offsets that the replica lacks.
     #[must_use]
     pub fn estimated_bytes(&self) -> u64 {
         let count = |end: Offset| u128::from(end.0.abs_diff(self.remote.start.0));
@@ -56,8 +57,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// they no longer span the gap before the log's first segment. Blocks on the disk.
     ///
     /// # Errors
-    /// `Storage`. The replica goes on serving, unless the error was in the log's files rather than
-    /// the downloaded ones.
+    /// `Storage`. An error in the log's own files fails the replica. After an error in the
+    /// downloaded files, the replica keeps serving.
     pub fn finish_refill(
         &mut self,
         prefix: Prefix<D>,

@@ -1,6 +1,6 @@
-//! Salvage: copies records to a separate directory before a replica truncates them after an unclean
-//! leader election, or after it had acknowledged them with `acks=1`, so that an operator can
-//! recover them.
+//! Salvage: copies records to a separate directory before a replica truncates them, so that an
+//! operator can recover them. Records are salvaged after an unclean leader election, or if the
+//! replica had acknowledged them with `acks=1`.
 //!
 //! Invariant: the copy is limited in size and in duration. If it fails, the failure is reported and
 //! the truncation still happens.

@@ -1129,7 +1129,8 @@ fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
     replica
 }
 
-/// The leader of epoch 5, with batches of five and four records that its follower lacks.
+/// Returns a leader in epoch 5. Its log has one batch of five records and one of four, and its
+/// follower has neither batch.
 fn leader_with_salvage(salvages: bool) -> Replica {
     let mut replica = Replica::new(1, terms(1));
     let salvager = Salvager {
@@ -1152,8 +1153,8 @@ fn leader_with_salvage(salvages: bool) -> Replica {
     replica
 }
 
-/// Returns the offset ranges that the replica's last operation salvaged (copied aside), each with
-/// whether the only reason was an `acks=1` acknowledgement.
+/// Returns the offset ranges that the replica's last operation salvaged (copied aside). The flag
+/// says whether a range was salvaged only because it had been acknowledged with `acks=1`.
 fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
     let item = |outcome: &SalvageOutcome| match outcome {
         SalvageOutcome::Kept(item) if item.complete => {

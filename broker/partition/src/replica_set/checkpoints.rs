@@ -56,8 +56,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Writes the checkpoint files of `directory`, unless its disk has no space left. A write would
-    /// wait for space there, and would block reads too.
+    /// Writes the checkpoint files of `directory`, unless its disk has no space left. On such a
+    /// disk, the write would wait for space and block reads meanwhile.
     pub fn checkpoint_if_room(&self, shell: &S, directory: DirectoryId) {
         if !self.is_exhausted(directory) {
             self.checkpoint_directory(shell, directory);
@@ -90,10 +90,11 @@ impl<S: Shell> ReplicaSet<S> {
         roots.any(|(known, dir)| known == directory && dir.space_level() == SpaceLevel::Exhausted)
     }
 
-    /// Writes the checkpoint files of `directory`. Does nothing until the controllers know which
-    /// logs were found damaged at startup (`LogDirs::settle`), because a new checkpoint would erase
-    /// the evidence. A directory without replicas gets its files too, which clears the entries of
-    /// its former replicas.
+    /// Writes the checkpoint files of `directory`. The files are written even if the directory has
+    /// no replicas, to clear the entries of its former replicas.
+    ///
+    /// Does nothing until the controllers know which logs were found damaged at startup
+    /// (`LogDirs::settle`), because a new checkpoint would erase the evidence of the damage.
     fn checkpoint_directory(&self, shell: &S, directory: DirectoryId) {
         let works = self.log_dirs.failure(directory).is_none() && !self.hangs(directory);
         if !works || !self.log_dirs.is_settled() {

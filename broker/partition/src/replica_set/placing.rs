@@ -18,7 +18,7 @@ use crate::partition::{Effects, Partition};
 
 impl<S: Shell> ReplicaSet<S> {
     /// Chooses directories for the partitions that are assigned to this broker but have no local
-    /// log yet. If `delta` is given, only those that it lists as changed are considered.
+    /// log yet. If `delta` is given, only the partitions that changed in `delta` are considered.
     pub(super) fn place_missing(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) {
         let mut placed = self.placed.lock();
         placed.retain(|_, directory| self.log_dirs.failure(*directory).is_none());
@@ -60,7 +60,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Returns the replicas that `directory` has yet to create.
+    /// Returns the replicas that were assigned to `directory` but whose logs do not exist yet.
     pub fn placed_in(&self, directory: DirectoryId) -> Vec<Key> {
         let placed = self.placed.lock();
         let here = placed.iter().filter(|(_, chosen)| **chosen == directory);
@@ -111,7 +111,8 @@ impl<S: Shell> ReplicaSet<S> {
             let mut replica = Partition::new(identity, log.ok()?, settings.terms, Offset::ZERO);
             replica.set_salvage_policy(settings.salvage);
             let remote = image.remote_log(topic_id, index);
-            // No request waits for a new replica, so the effects can be dropped.
+            // The effects can be dropped, because no request can be waiting on this new replica
+            // yet.
             replica.set_archive(settings.archive, remote, &mut Effects::default());
             Some(self.hold(shell, replica, directory, Some(partition)))
         });
