@@ -281,11 +281,12 @@ impl Store {
         self.compute(&listed.key, decode).await
     }
 
-    /// Returns the URL of each archive key prefix that may hold objects of a restore point. The
-    /// restore point is stored under `prefix`, and has the metadata `image`.
+    /// Maps each archive key prefix that may hold objects of a restore point to the prefix's URL.
+    /// The restore point is stored under `prefix`, and `image` is its metadata.
     ///
-    /// A cluster also copies the objects that its earlier restore points need from its source
-    /// archives, so the newest point's locations replace the locations in the earlier points.
+    /// The locations in the newest restore point override those in `image`. When a cluster copies
+    /// inherited objects into its own archive, it also copies the objects of its earlier restore
+    /// points, so the newest locations are valid for those points too.
     pub async fn locations(
         &self,
         prefix: &str,

@@ -139,8 +139,8 @@ impl Store {
         }
     }
 
-    /// Returns a handle whose reads are retried through throttling and short outages, for work that
-    /// would otherwise have to start again.
+    /// Returns a handle that retries reads after throttling and short outages. Use it for long
+    /// tasks that one failed read would force to start again.
     pub fn with_retries(&self) -> Self {
         Self {
             retries: true,
@@ -552,9 +552,10 @@ impl Store {
 
 type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
 
-/// Returns the new value of `url` after the source archive that contains it has moved to `root`. A
-/// URL that ends in `CLUSTER_ID/QUORUM_ID/inherited`, where an earlier cluster keeps its copies of
-/// inherited objects, keeps that ending.
+/// Rewrites `url` after its source archive has moved to `root`.
+///
+/// An earlier cluster keeps its copies of inherited objects under `CLUSTER_ID/QUORUM_ID/inherited`.
+/// If `url` has such a suffix, the result keeps the suffix.
 fn relocated(url: &str, root: &str) -> String {
     let copies = url.rmatch_indices('/').nth(2);
     match copies.filter(|_| url.ends_with("/inherited")) {

@@ -1,7 +1,7 @@
-//! Reads everything that a restore point needs, and checks its checksums and offsets.
+//! Reads every object that a restore point needs, and checks the checksums and offsets.
 //!
-//! Invariant: an unreadable object is reported and the verification goes on. A failing store ends
-//! the verification with an error.
+//! Invariant: if a single object is unreadable, the verification reports it and continues. If the
+//! store itself fails, the verification ends with an error.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_metadata::archive::ObjectRef;
@@ -59,7 +59,7 @@ impl Store {
 struct PartitionCheck<'a> {
     observer: &'a dyn Observer,
     name: String,
-    /// The first offset that no object has covered yet. Unknown after an unreadable manifest.
+    /// The offset at which the next object should begin. `None` after an unreadable manifest.
     next: Option<Offset>,
 }
 
@@ -97,8 +97,7 @@ impl PartitionCheck<'_> {
         Ok(())
     }
 
-    /// A manifest is stored twice. Reports a copy that is lost while the other copy is still
-    /// readable.
+    /// Reads both stored copies of a manifest, and reports any copy that is permanently unreadable.
     async fn check_copies(&self, store: &Store, manifest: &ObjectRef) -> Result<()> {
         let [first, second] = manifest_copies(manifest);
         for (copy, other) in [(&first, &second), (&second, &first)] {

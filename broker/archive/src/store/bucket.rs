@@ -86,7 +86,7 @@ impl Bucket {
     }
 
     /// Whether the next upload has a checksum header. The value flips whenever the store refuses an
-    /// upload in a way that may concern the header.
+    /// upload and the header, or its absence, may be the reason.
     pub fn sends_checksums(&self) -> bool {
         self.sends_checksums.load(Ordering::Relaxed)
     }

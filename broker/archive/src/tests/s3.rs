@@ -13,9 +13,9 @@ use super::*;
 const KEY_ID: &str = "TESTKEYID";
 const SECRET: &str = "test-secret";
 
-/// Starts a mock S3 server that answers each request with `respond("METHOD QUERY")`. The returned
-/// channel receives that argument and the size of the request's body. The argument ends in
-/// `checksum` if the request has a checksum header.
+/// Starts a mock S3 server. The server describes each request as `"METHOD QUERY"`, followed by
+/// `checksum` if the request has a checksum header, and passes this description to `respond`. The
+/// returned channel receives each description and the size of the request's body.
 async fn serve(
     respond: impl Fn(&str) -> (u16, String) + Clone + Send + Sync + 'static,
 ) -> (Store, Receiver<(String, usize)>) {

@@ -68,10 +68,12 @@ pub(crate) fn mark_stale<D: Dir>(dir: &D, segments: &mut [Segment<D>]) -> io::Re
     Ok(())
 }
 
-/// Marks the closed segments below `closed_at` as possibly stale, if the active segment begins
-/// after that offset. `closed_at` is the log end recorded by a clean shutdown. A log that continues
-/// beyond it means that a backup was copied over newer files, so the stored list of segments
-/// describes the backup.
+/// Detects a backup that was copied over a newer log, and marks the closed segments below
+/// `closed_at` as possibly stale.
+///
+/// `closed_at` is the log end that a clean shutdown recorded. If the active segment begins after
+/// that offset, the recorded state must come from a backup. The stored list of segments then
+/// describes the backup too.
 pub(crate) fn mark_overwritten<D: Dir>(
     dir: &D,
     segments: &mut [Segment<D>],

@@ -116,9 +116,9 @@ impl EpochsFile {
         Ok(())
     }
 
-    /// Like [`Self::write_below`], but returns the text for the caller to write without the log's
-    /// lock. Returns `None` while [`Self::flushed`] may write the file, since the two writes must
-    /// not overlap.
+    /// Like [`Self::write_below`], but returns the file's text, so that the caller can write it
+    /// without holding the log's lock. Returns `None` if [`Self::flushed`] might write the file
+    /// concurrently, because the two writes must not overlap.
     pub(crate) fn begin_write(&mut self, end: Offset) -> Option<String> {
         let is_due = (self.trusted_below..end).contains(&self.accurate_below);
         (is_due && self.unknown.is_empty()).then(|| {

@@ -159,9 +159,9 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Counts new delete horizons (the deadlines for removing tombstones and markers) from `time`.
-    /// A horizon is stored in its batch, so one computed from a clock that is behind would expire
-    /// too early.
+    /// Sets the time from which new delete horizons (the deadlines for removing tombstones and
+    /// markers) are counted. `time` must not come from a clock that is behind: a horizon is stored
+    /// in its batch, and would then expire too early.
     #[must_use]
     pub fn with_horizons_from(mut self, time: Timestamp) -> Self {
         self.horizons_from = time;

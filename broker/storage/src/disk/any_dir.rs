@@ -58,8 +58,8 @@ impl Disk {
     }
 }
 
-/// The log directory that contains a [pinned](Dir::pinned_in) directory, which is one that is
-/// created again if it vanishes. `None` once the directory is unpinned.
+/// The parent log directory of a [pinned](Dir::pinned_in) directory. A pinned directory is created
+/// again if it vanishes. `None` once the directory is unpinned.
 type Parent = Mutex<Option<Arc<dyn Directory>>>;
 
 /// A type-erased open file.
@@ -247,8 +247,8 @@ impl AnyDir {
         }
     }
 
-    /// Creates this directory again after it has vanished, if `pinned_in` asked for that. Returns
-    /// whether it did ask and the directory now exists.
+    /// Creates this directory again after it has vanished, if the directory is pinned. Returns
+    /// `true` if the directory is pinned and now exists.
     fn recreate(&self) -> io::Result<bool> {
         let parent = self.pinned_in.as_ref().map(|parent| parent.lock());
         let Some(Some(parent)) = parent.as_deref() else {

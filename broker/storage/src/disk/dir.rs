@@ -77,8 +77,8 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Hard-links the file `name` as `as_name` in the directory `to`. Durable after `to.sync`. Not
     /// every file system supports this.
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()>;
-    /// Moves the file `name` to the directory `to`, which must be on the same file system and have
-    /// no such file. Durable after `to.sync`.
+    /// Moves the file `name` to the directory `to`. That directory must be on the same file system,
+    /// and must not have a file of this name. The move is durable after `to.sync`.
     fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
         self.link(name, to, name)?;
         self.remove(name)
@@ -98,8 +98,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Stops all clones of this handle from creating the directory again (see [`Self::pinned_in`]).
     /// Call this before renaming or removing the directory on purpose.
     fn unpin(&self) {}
-    /// Returns a handle for writing a copy that can be abandoned. Its writes fail at once on a full
-    /// disk, because waiting could mean waiting for the space that the copy itself occupies.
+    /// Returns a handle whose writes fail at once on a full disk instead of waiting for space. Use
+    /// it for a copy that can be abandoned. Such a copy may itself be what fills the disk, so
+    /// waiting would not help.
     #[must_use]
     fn without_space_wait(&self) -> Self {
         self.clone()

@@ -219,9 +219,8 @@ impl OpenFiles {
             let all = ring.slots.len();
             ring.sweep(all, EVICTION_BATCH, 0)
         };
-        // If no synced file could be closed, sync and close unsynced files here. Possibly nothing
-        // else will sync them, because the operations that would do so may be waiting for a
-        // descriptor.
+        // If no synced file could be closed, sync some unsynced files and close them. This cannot
+        // be left to the usual flushes, because they may be waiting for a descriptor themselves.
         let unsynced = found.unsynced.iter().take(EVICTION_BATCH);
         let wanted = unsynced.filter(|_| found.closed.is_empty());
         let closed = wanted.filter(|file| self.sync_and_close(file)).count();
@@ -386,7 +385,7 @@ impl CachedFile {
         });
         changed.map_err(|error| match is_removed(&error) {
             // The broker never writes to a file that it has deleted, so something else removed this
-            // file. Report a disk failure, and not damage as a read would.
+            // file. A read would report this as damage, but a write must report a disk failure.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

@@ -19,8 +19,8 @@ pub(crate) fn rewrite(file: &impl DirFile, mut from: u64) -> io::Result<()> {
         let until = end.min(chunk + CHUNK);
         let bytes = file.read_up_to((until - from) as usize, from)?;
         if has_filler(file) {
-            // Stop rewriting: filler would overwrite bytes that could not be read but that the disk
-            // may still have.
+            // A block could not be read, and was replaced with filler bytes. Stop here, because
+            // writing the filler would destroy data that may still be on the disk.
             return file.sync_data();
         }
         // Use new pages, in case the file system has left the failed write's state on the old ones.

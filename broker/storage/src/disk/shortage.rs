@@ -1,8 +1,8 @@
 //! Repeats a disk operation that fails for lack of descriptors, memory or space.
 //!
-//! A failed operation would take its log directory offline, or stop a controller. A waiting
-//! operation is handled as a hung disk: leadership moves away, and the node resumes when the
-//! operation completes. After [`MAX_WAIT`] the operation does fail.
+//! Failing the operation would take its log directory offline, or stop a controller. While the
+//! operation waits instead, the disk is treated as hung: leadership moves away, and the node
+//! resumes when the operation completes. The operation fails only after [`MAX_WAIT`].
 //!
 //! Invariant: a sync that has reached the disk is never repeated, because a second sync would
 //! succeed without writing. The error of such a sync does not count as a shortage.
@@ -22,8 +22,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// operator time to react, because a node needs a restart after a failed operation.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
-/// The longest wait for descriptors, memory or space while a node starts or stops, when no
-/// heartbeat would report the wait.
+/// How long an operation waits for descriptors, memory or space while the node starts or stops. The
+/// wait is short, because there are no heartbeats that could report it.
 const BRIEF_WAIT: Duration = Duration::from_secs(5);
 
 /// A wait for descriptors, memory or space is logged only once it has lasted this long.
@@ -102,9 +102,9 @@ impl ShortageWait {
         true
     }
 
-    /// Sleeps before a failed read is retried during startup. Recovery cannot come back to
-    /// unreadable bytes later, as a running log can. Only the first failed read sleeps, so that
-    /// many bad blocks do not delay the startup.
+    /// Sleeps before a failed read is retried during startup, to let a transient error pass. A
+    /// running log can retry unreadable bytes later, but recovery cannot. Only the first failed
+    /// read sleeps, so that many bad blocks do not delay the startup.
     pub(super) fn pause_after_failed_read(&self) {
         self.first_failed_read.call_once(|| self.pause(BRIEF_WAIT));
     }

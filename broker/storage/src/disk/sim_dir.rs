@@ -66,7 +66,7 @@ impl PassingError {
 struct Passing {
     error: PassingError,
     failing: Range<u64>,
-    /// The attempts so far that this kind of error could have hit.
+    /// How many attempts so far were of a kind that can fail with this error.
     attempts: u64,
 }
 
@@ -583,8 +583,8 @@ impl SimDir {
         self.disk.lock().refused_opens = Some(0);
     }
 
-    /// Makes some attempts fail with `error`. `failing` gives their numbers. The next attempt has
-    /// the number 0, counting only the operations that this kind of error can hit.
+    /// Injects `error` into the attempts whose numbers are in `failing`. Attempts are numbered from
+    /// 0, starting with the next one. Only operations that can fail with this error are counted.
     pub fn fail_attempts(&self, error: PassingError, failing: Range<u64>) {
         self.disk.lock().passing = Some(Passing {
             error,
@@ -593,8 +593,8 @@ impl SimDir {
         });
     }
 
-    /// Returns how many operations since [`Self::fail_attempts`] were of a kind that the injected
-    /// error can hit.
+    /// Returns the number of attempts since [`Self::fail_attempts`]. Only operations that can fail
+    /// with the injected error are counted.
     pub fn attempts(&self) -> u64 {
         let disk = self.disk.lock();
         disk.passing.as_ref().map_or(0, |passing| passing.attempts)

@@ -39,8 +39,8 @@ impl<D: Dir> Log<D> {
         self.purged.min(self.end_offset())
     }
 
-    /// Notes that batches are copied from a log that may have lost tombstones and transaction
-    /// markers to compaction below `offset`.
+    /// Notes that this log is copying batches from another log, in which compaction may have
+    /// removed tombstones and transaction markers below `offset`.
     pub fn inherit_purged(&mut self, offset: Offset) {
         self.purged = self.purged.max(offset);
     }
@@ -252,10 +252,12 @@ impl<D: Dir> Log<D> {
     }
 }
 
-/// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens
-/// them. The segment also replaces the later segments whose base offsets are in `others`. `kept` is
-/// the base offset of a replaced segment whose log file must be kept, together with the name to
-/// keep that file under.
+/// Installs a new segment: durably renames its files from the temporary `suffix` to their final
+/// names, and reopens them. The new segment also replaces the later segments whose base offsets are
+/// in `others`.
+///
+/// If the log file of a replaced segment must be kept, `kept` has that segment's base offset and
+/// the file's new name.
 pub(super) fn swap_files<D: Dir>(
     dir: &D,
     segment: Segment<D>,

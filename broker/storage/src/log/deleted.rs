@@ -48,8 +48,8 @@ pub(crate) fn keep<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
     }
 }
 
-/// Gives a segment's log file a hard link under the name that it will have once deleted. The caller
-/// must also work on file systems without hard links, so a failure is only logged.
+/// Keeps a segment's log file from being lost when it is replaced, by hard-linking it to the name
+/// of a deleted segment. A failure is only logged, because some file systems have no hard links.
 pub(super) fn keep_linked<D: Dir>(dir: &D, base: Offset) {
     let to = dir.without_space_wait();
     if let Err(cause) = dir.link(&file_name(base, LOG), &to, &deleted_name(base)) {

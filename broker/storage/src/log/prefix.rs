@@ -57,11 +57,7 @@ impl<D: Dir> Prefix<D> {
         self.log.end_offset()
     }
 
-    /// Appends the batches in `records`, which were read from the archive, that this prefix still
-    /// lacks.
-    ///
-    /// # Errors
-    /// As [`Log::append_archived`].
+    /// Appends the batches that this prefix still lacks. `records` were read from the archive.
     pub fn append(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
         let any_epoch = LeaderEpoch(i32::MAX);
         (self.log).append_archived(records, self.until, any_epoch, now)?;
@@ -101,7 +97,7 @@ impl<D: Dir> Log<D> {
     /// `false` if the prefix does not cover the offsets from `start` up to that segment.
     ///
     /// # Errors
-    /// `Storage`. Unless the log then has a [failure](Self::failure), it is unchanged.
+    /// `Storage`. After an error, the log is either unchanged or has a [failure](Self::failure).
     pub fn prepend(&mut self, mut prefix: Prefix<D>, start: Offset) -> Result<bool, LogError> {
         self.finish_jobs()?;
         let until = self.first_segment_offset();
