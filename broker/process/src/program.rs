@@ -98,9 +98,9 @@ pub fn restart() -> io::Error {
     Command::new(path).arg0(called).args(arguments).exec()
 }
 
-/// Returns the link called `name` beside `executable` if it points there, and otherwise
-/// `executable`. The link is preferred because `ps` and `pgrep` identify a process by the name of
-/// the file that was executed.
+/// Returns the path of the link `name` in the directory of `executable`, if that link points to
+/// `executable`. Otherwise returns `executable`. The link is preferred because `ps` and `pgrep`
+/// identify a process by the name of the file that was executed.
 fn link_or_executable(executable: PathBuf, name: &OsStr) -> PathBuf {
     let link = executable.with_file_name(name);
     match link.canonicalize() {

@@ -63,13 +63,14 @@ pub struct Now {
 /// Two wall clocks count as agreeing if they differ by at most this many milliseconds.
 pub const MAX_SKEW_MS: u64 = 60_000;
 
-/// What a wall clock showed at monotonic time zero. It changes only when that clock is set or
-/// drifts, so readings taken at different moments can be compared.
+/// Describes a wall clock by the time that it showed at monotonic time zero. This value changes
+/// only when the clock is set or drifts. Two clocks can therefore be compared even if they were
+/// read at different moments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WallOrigin(pub i64);
 
 impl WallOrigin {
-    /// Returns what the wall clock that gave `reading` showed at monotonic time zero.
+    /// Computes the origin of a wall clock from one `reading` of that clock.
     #[must_use]
     pub fn of(reading: Now) -> Self {
         let elapsed = reading.monotonic.0.as_millis() as i64;

@@ -202,7 +202,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Describes a decimal whose first byte may be its length or a part of the number.
+/// Builds the error message for an ambiguous decimal, whose first byte could be either a length
+/// prefix or a part of the number. The message gives both readings.
 fn ambiguous_decimal(whole: &[u8], after_length: &[u8], scale: i64) -> Result<String, String> {
     let mut text = Vec::new();
     let mut json = Json::new(&mut text, whole.len());

@@ -67,8 +67,9 @@ impl Schema {
         })
     }
 
-    /// Fails for data of 8 or 16 bytes, which may be a long or a UUID, unless this schema is
-    /// registered under the subject `TOPIC-key` or `TOPIC-value`.
+    /// Checks that the data was really written with this schema. Data of 8 or 16 bytes could also
+    /// be a plain long or UUID. Such data passes only if this schema is registered under the
+    /// subject `TOPIC-key` or `TOPIC-value`.
     pub fn confirm(&self, id: SchemaRef, topic: &str, is_key: bool) -> Result<(), &'static str> {
         let suffix = if is_key { "-key" } else { "-value" };
         let mut subjects = self.subjects.iter().flatten();

@@ -114,7 +114,8 @@ pub(crate) struct Attempt<'a> {
     pub claimed_user: Option<&'a Principal>,
     /// Who logged in, or why the login failed.
     pub result: Result<&'a Principal, &'a str>,
-    /// If the login failed, what the failure shows about `claimed_user`.
+    /// If the login failed, the kind of failure. It indicates whether the client or the broker may
+    /// be at fault.
     pub refusal_kind: RefusalKind,
 }
 

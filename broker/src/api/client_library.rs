@@ -31,27 +31,29 @@ impl ClientLibrary {
         }
     }
 
-    /// Whether the client can send a batch to a new leader before an earlier batch that the old
-    /// leader dropped. librdkafka can: it has a thread for each broker, and stops counting a batch
-    /// as in flight before it requeues it.
+    /// Whether the client can reorder batches after a change of leader: the new leader may receive
+    /// a later batch before the retry of a batch that the old leader dropped. librdkafka can do so,
+    /// because it has one thread per broker and stops counting a batch as in flight before it
+    /// requeues the batch.
     pub fn reorders_batches(self) -> bool {
         self == Self::Librdkafka
     }
 
-    /// Whether the client can send a batch to a new leader before the producer's first batch has
-    /// arrived. The Java client can do so while the old leader is silent. It retries a refused
-    /// batch only after all earlier ones have completed, so one refusal restores the order.
+    /// Whether a later batch can reach a new leader before the producer's first batch does. The
+    /// Java client can cause this while the old leader is unresponsive. That client retries a
+    /// refused batch only after all earlier batches have completed, so one refusal restores the
+    /// order.
     pub fn overtakes_first_batch(self) -> bool {
         matches!(self, Self::Librdkafka | Self::Java)
     }
 }
 
-/// Whether the client may be a librdkafka that waits for a dead group coordinator, as 2.10 and
-/// later do (docs/adr/0019-a-silent-client-is-woken.md). An unknown version counts as 2.10 or
-/// later.
+/// Whether the client may be librdkafka 2.10 or later. These versions can get stuck waiting for a
+/// dead group coordinator (docs/adr/0019-a-silent-client-is-woken.md). An unknown librdkafka
+/// version counts as affected.
 pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
-    // librdkafka sends no version before 1.3, so a number below 1.3 must be the version of
-    // something else.
+    // librdkafka has reported its version only since 1.3. A lower number is therefore not
+    // librdkafka's own version, and counts as unknown.
     let unaffected = (1, 3)..(2, 10);
     ClientLibrary::of(client) == ClientLibrary::Librdkafka
         && !librdkafka_version(client).is_some_and(|version| unaffected.contains(&version))

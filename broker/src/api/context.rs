@@ -55,8 +55,8 @@ pub struct Context {
     pub pending_writes: Arc<PendingWrites>,
     /// The batches that were refused on this connection and that their producers will retry.
     pub refused_batches: Arc<RefusedBatches>,
-    /// When a fetch on this connection last got an error that makes the client look for another
-    /// leader.
+    /// Tracks when a fetch on this connection was last redirected, that is, given an error that
+    /// makes the client look for another leader.
     pub redirects: Arc<Redirects>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,

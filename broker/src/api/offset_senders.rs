@@ -22,22 +22,22 @@ const MIN_SILENCE: Duration = Duration::from_secs(1);
 /// The longest time that a connection may be idle before it is closed. This equals librdkafka's
 /// `reconnect.backoff.max.ms`, so reconnecting is never delayed.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
-/// For how long after a connection opens the broker checks whether it may belong to a producer that
-/// is sending offsets. This is long enough to load the open transactions, and to close the
-/// producer's previous connection.
+/// For this long after a connection opens, the broker keeps checking whether the client may be a
+/// producer that is sending offsets. This leaves enough time to load the open transactions, and to
+/// close the producer's previous connection.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 /// For this long after the broker's first connection, a new connection may come from a client that
 /// was connected before the broker restarted.
 const RETURN_TIME: Duration = Duration::from_secs(12);
-/// How long all connections share the result of one scan of the transactions that this broker
-/// coordinates.
+/// How long the result of a scan of this broker's transactions is cached. All connections share the
+/// cached result.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Producers with offsets in an open transaction, and how long each transaction has been unchanged.
 pub type Silences = HashMap<ProducerId, Duration>;
 
 /// Returns how long a transaction has been unchanged, if its producer may be sending offsets.
-/// librdkafka does not use transaction version 2.
+/// Transactions of version 2 are ignored, because librdkafka does not use that version.
 pub fn silence_of(transaction: &Transaction, now: Timestamp) -> Option<Duration> {
     let has_offsets = transaction.state == State::Ongoing
         && transaction.version < RAISES_EPOCHS
@@ -49,8 +49,9 @@ pub fn silence_of(transaction: &Transaction, now: Timestamp) -> Option<Duration>
 /// The producers that send offsets in transactions which this broker coordinates.
 #[derive(Debug, Default)]
 pub struct OffsetSenders {
-    /// The producers that have sent AddOffsetsToTxn on a connection that is still open, at most one
-    /// per connection, and whether the offsets have since reached the group coordinator.
+    /// The producers that have sent AddOffsetsToTxn on a connection that is still open. Each
+    /// connection has at most one entry. The flag says whether the producer's offsets have since
+    /// reached the group coordinator.
     connected: Mutex<HashMap<ProducerId, Arc<AtomicBool>>>,
     /// The producers that are sending offsets but have no open connection, with the time of the
     /// scan that found them.
@@ -74,8 +75,9 @@ impl OffsetSenders {
         producer: Option<ProducerId>,
         scan: impl Fn() -> Silences,
     ) -> Option<Duration> {
-        // Do not wait for the lock: its holder may be in a scan that waits for a shard, and that
-        // must not block more threads. The caller asks again later.
+        // Do not wait for the lock. The thread that holds it may be scanning the transactions and
+        // waiting for a coordinator shard, and more threads must not block behind it. The caller
+        // tries again later.
         let mut cached = self.disconnected.try_lock()?;
         cached.take_if(|(at, _)| at.elapsed() >= SCAN_INTERVAL);
         let (_, silences) = cached.get_or_insert_with(|| {
@@ -95,8 +97,8 @@ impl OffsetSenders {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     /// The client may have sent AddOffsetsToTxn on an earlier connection, or to an earlier
-    /// coordinator. A waiting producer reconnects without naming itself, unless it has partitions
-    /// to add.
+    /// coordinator. The producer id is known only if the client has sent AddPartitionsToTxn on this
+    /// connection, because a waiting producer does not otherwise identify itself.
     Unknown(Option<ProducerId>),
     /// The client has sent AddOffsetsToTxn, and no EndTxn since.
     Sending,
@@ -145,7 +147,8 @@ impl OffsetSender {
             Request::TxnOffsetCommit(commit) => {
                 self.all.offsets_arrived(ProducerId(commit.producer_id));
             }
-            // A group coordinator on another broker verifies each TxnOffsetCommit here.
+            // If the group coordinator is on another broker, it sends this request to verify each
+            // TxnOffsetCommit. So the request shows that the offsets have reached that coordinator.
             Request::AddPartitionsToTxn(add) => {
                 for verified in &add.transactions {
                     if (verified.topics.iter()).any(|topic| topic.name == CONSUMER_OFFSETS) {
@@ -167,8 +170,10 @@ impl OffsetSender {
     }
 
     /// Completes when the connection should be closed to wake its client, assuming that no further
-    /// request arrives. `scan` applies [`silence_of`] to all transactions. `has_successor` says
-    /// whether another broker coordinates transactions that this one may have coordinated.
+    /// request arrives.
+    ///
+    /// `scan` applies [`silence_of`] to all transactions. `has_successor` says whether another
+    /// broker may have taken over as transaction coordinator from this broker.
     pub async fn stalled(&self, scan: impl Fn() -> Silences, has_successor: impl Fn() -> bool) {
         let idle_since = Instant::now();
         match (self.phase, &self.entry) {
@@ -188,14 +193,16 @@ impl OffsetSender {
                 while self.opened.elapsed() < SEARCH_TIME {
                     sleep(MIN_SILENCE).await;
                     if let Some(silence) = self.all.disconnected_silence(producer, &scan) {
-                        // Wait as long as the transaction has already been unchanged, which doubles
-                        // the interval between disconnections. Do not check again afterwards: if
-                        // the coordinator moved meanwhile, the client would stay connected to this
-                        // broker.
+                        // Wait for as long as the transaction has already been unchanged, so that
+                        // the interval between disconnections doubles each time. Then close the
+                        // connection without scanning again. If the coordinator had moved
+                        // meanwhile, a new scan would find nothing and the client would stay
+                        // connected here.
                         return sleep_until(idle_since + silence.min(MAX_SILENCE)).await;
                     }
-                    // A producer that missed the failover has returned to its old coordinator, and
-                    // asks for the new coordinator only if this connection closes.
+                    // The client may be a producer that missed a coordinator failover and has
+                    // reconnected to this broker, its old coordinator. Such a producer looks up the
+                    // new coordinator only if this connection closes.
                     if let Some(uptime) = self.opened_soon_after_start()
                         && producer.is_none()
                         && has_successor()
@@ -209,8 +216,8 @@ impl OffsetSender {
         pending().await
     }
 
-    /// Returns how long after the broker's first connection this connection opened, if that is less
-    /// than `RETURN_TIME`.
+    /// Returns the time between the broker's first connection and the opening of this connection,
+    /// if that time is less than `RETURN_TIME`.
     fn opened_soon_after_start(&self) -> Option<Duration> {
         let uptime = self.opened - *self.all.first_connection.get()?;
         (uptime < RETURN_TIME).then_some(uptime)
@@ -284,9 +291,11 @@ mod tests {
         }
     }
 
-    /// Columns: the steps, where `+` marks a step on another connection; for how many seconds the
-    /// producer's transaction with offsets has been unchanged; and after how many seconds the
-    /// connection is closed.
+    /// Each row has three columns.
+    ///
+    /// The first lists the steps, where `+` marks a step on another connection. The second says for
+    /// how many seconds the producer's transaction has been unchanged. The third says after how
+    /// many seconds the connection should be closed.
     #[tokio::test(start_paused = true)]
     async fn only_a_connection_that_may_wait_for_a_group_coordinator_is_closed() {
         for (steps, silent, expected) in [
@@ -333,8 +342,8 @@ mod tests {
         }
     }
 
-    /// A producer looked up its transaction coordinator just before a failover, and the broker that
-    /// it was given has since restarted.
+    /// A producer looked up its transaction coordinator just before a failover. The lookup returned
+    /// the old coordinator, which has since restarted.
     #[tokio::test(start_paused = true)]
     async fn a_restarted_coordinator_sends_unused_connections_to_its_successor() {
         for row @ (uptime, step, has_successor, expected) in [

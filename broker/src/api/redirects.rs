@@ -1,9 +1,9 @@
-//! Limits how often a leader that is cut off from the cluster sends a consumer to look for another
-//! leader, by returning an error.
+//! Limits how often an isolated leader redirects a consumer. A redirect is an error that makes the
+//! consumer look for another leader.
 //!
-//! The leader may not have been replaced. If so, consumers come straight back after each error, and
-//! a consumer that waits for the end of a partition would never see that end. So between two
-//! errors, a connection gets ordinary responses.
+//! If the isolated leader has not been replaced, the consumer comes straight back after each
+//! redirect. A consumer that is waiting to reach the end of a partition would then never see the
+//! end. So a connection gets ordinary responses between two redirects.
 
 use std::mem::take;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub struct Redirects(Mutex<Latest>);
 #[derive(Debug, Default)]
 struct Latest {
     at: Option<Instant>,
-    /// Whether the most recent fetch is the fetch that was redirected.
+    /// Whether the connection's most recent fetch was redirected.
     is_previous_fetch: bool,
 }
 

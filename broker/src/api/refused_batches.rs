@@ -1,11 +1,13 @@
-//! Keeps a producer's batches from overtaking one that was refused on the same connection.
+//! Keeps a producer's later batches from overtaking a batch that was refused on the same
+//! connection.
 //!
-//! If the first batch in flight is refused, neither of the log's possible responses to the second
-//! batch is safe with librdkafka. If the log appends the second batch, as it does for a producer
-//! that it does not know, both batches are reported as delivered. If the log reports a gap, the
-//! producer gets a new epoch for all partitions and writes its unacknowledged batches again. A
-//! producer retries from its oldest unfinished batch, so batches are refused until the sequence
-//! stops rising.
+//! Suppose that librdkafka has two batches in flight, and the first is refused. The log has no safe
+//! response to the second batch. If the log does not know the producer, it appends the second
+//! batch, and librdkafka reports both batches as delivered. If the log reports a sequence gap,
+//! librdkafka gets a new epoch for all partitions and writes its unacknowledged batches again.
+//!
+//! So the broker refuses the later batches too, until the sequence number stops rising. That shows
+//! that the producer has gone back to retry its oldest unfinished batch.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -19,11 +21,12 @@ use parking_lot::Mutex;
 /// Entries remain when a leader moves, so all are dropped at this count.
 const MAX_ENTRIES: usize = 100_000;
 
-/// The minimum number of times that librdkafka gets to retry a batch before the batch's sequence
-/// gap is reported. Unlike a deadline, a count does not run out while the client is stopped.
+/// librdkafka may retry a batch at least this many times before the broker reports the batch's
+/// sequence gap. A time limit alone is not enough, because it can run out while the client is
+/// paused.
 pub const GAP_RETRIES: u8 = 10;
-/// The minimum time for which librdkafka gets to retry a batch before its sequence gap is reported.
-/// A count alone is not enough, because the client's backoff may be short.
+/// librdkafka may retry a batch for at least this long before the broker reports the batch's
+/// sequence gap. A retry count alone is not enough, because the client's backoff may be short.
 const GAP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// A partition as the request names it, because the broker may not know its topic yet.
@@ -131,7 +134,8 @@ impl RefusedBatches {
         change(refused.entry(batch.key()).or_default())
     }
 
-    /// Records that `batch` was accepted, or that its gap is being reported.
+    /// Forgets the refusal for the producer and partition of `batch`. Called when the batch is
+    /// accepted, or when its sequence gap is reported to the client.
     pub fn remove(&self, batch: &SequencedBatch<'_>) {
         let mut refused = self.latest.lock();
         if !refused.is_empty() {

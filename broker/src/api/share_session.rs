@@ -37,7 +37,7 @@ pub struct ShareSession {
 #[derive(Debug, Default)]
 struct State {
     next_epoch: i32,
-    /// When the last fetch ended, or when the one in progress will end at the latest.
+    /// When the last fetch ended. During a fetch, this is that fetch's deadline.
     fetched_until: Option<Instant>,
     partitions: BTreeMap<Key, Slot>,
     /// The ordered share-partitions in which the member may hold locks, and until when.

@@ -67,9 +67,9 @@ impl TopicLimits {
     }
 }
 
-/// Widens the range of valid timestamps to include those that are valid by this machine's own
-/// clock. After the machine has slept, the cluster's time is behind until the controllers confirm
-/// the machine's new time.
+/// Widens the timestamp limits, so that a timestamp is accepted if it is valid by either the
+/// cluster's time or this machine's clock. After the machine has been suspended, the cluster's time
+/// lags until the controllers confirm the machine's new time.
 fn allow_either_clock(mut limits: ProduceLimits, machine_time: Timestamp) -> ProduceLimits {
     let ahead = machine_time.millis_since(limits.now);
     let limit = match ahead > 0 {

@@ -144,8 +144,8 @@ impl ClockWatch {
     }
 }
 
-/// Returns how far this machine's clock, the controllers' clocks and the clock used to expire data
-/// differ from `now`, for the health report. Returns `ClockSkew::default()` if all agree.
+/// Measures the clock skew for the health report. Compares `now` with this machine's clock, the
+/// controllers' clocks and the expiry clock. Returns `ClockSkew::default()` if all agree.
 fn skew(
     now: Now,
     own: WallOrigin,

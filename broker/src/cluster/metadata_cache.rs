@@ -57,8 +57,7 @@ impl MetadataCache {
         *self.offset.borrow()
     }
 
-    /// Returns the latest time at which this broker's metadata is known to have had every committed
-    /// change.
+    /// Returns the last time at which this broker's metadata was confirmed to be current.
     pub fn confirmed_at(&self) -> Timestamp {
         Timestamp(self.confirmed_at.load(Ordering::Acquire))
     }

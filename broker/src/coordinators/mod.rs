@@ -46,9 +46,11 @@ pub type Token<A = Response> = oneshot::Sender<Result<A, ErrorCode>>;
 const TICK: Duration = Duration::from_millis(100);
 const _: () = assert!(TICK.as_millis() < MAX_TICK_INTERVAL.as_millis());
 
-/// The error for a transactional write whose verification was invalidated by a transaction marker
-/// or a new leader epoch. The transaction may well be open: a new coordinator repeats the markers
-/// of the previous coordinator. So the client retries, and the write is verified again.
+/// Returns the error for a transactional write whose verification was interrupted by a transaction
+/// marker or a new leader epoch.
+///
+/// The error is retriable, so that the write is verified again. The transaction may still be open
+/// despite the marker, because a new coordinator resends the previous coordinator's markers.
 #[cfg_attr(feature = "mutations", without(
     InterruptedVerificationAborts => ErrorCode::TransactionAbortable
 ))]

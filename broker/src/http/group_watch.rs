@@ -77,8 +77,8 @@ pub struct GroupWatch {
     share_sessions: Arc<ShareSessions>,
     config: Arc<BrokerConfig>,
     leaders: Leaders,
-    /// For each share group and topic whose share state is not initialized yet, when that was first
-    /// seen.
+    /// Maps each share group and topic whose share state is not initialized yet to the time when
+    /// this broker first noticed the missing state.
     uninitialized: Mutex<BTreeMap<(String, TopicId), Monotonic>>,
     /// Signals that a caller wants a fresh snapshot of the groups.
     wake: Notify,
@@ -199,8 +199,8 @@ impl GroupWatch {
         }
     }
 
-    /// Returns, by group and topic, the number of offsets in the topics that a group reads without
-    /// ever having committed.
+    /// Finds the groups that have never committed an offset. For each such group, returns the size
+    /// in offsets of each topic that it subscribes to.
     async fn never_committed(
         &self,
         groups: &[Overview],

@@ -138,9 +138,11 @@ pub(super) async fn nodes_only(
     }
 }
 
-/// Whether a request names this broker as its recipient, or names no recipient, as earlier releases
-/// do. The check is needed because an address such as `127.0.0.1` leads to a different broker on
-/// each machine, and the wrong broker's response would be taken for the recipient's.
+/// Whether a request is addressed to this broker. A request without a recipient also passes,
+/// because earlier releases do not name one.
+///
+/// An address such as `127.0.0.1` leads to a different broker on each machine. Without this check,
+/// the sender could mistake another broker's response for the recipient's.
 fn is_meant_for(me: BrokerId, headers: &HeaderMap) -> bool {
     let recipient = headers.get(HEADER_TO);
     recipient.is_none_or(|name| name == format!("broker-{me}").as_str())

@@ -1,7 +1,8 @@
-//! Serves the broker's section of the health report. Older controllers use the routes that each
-//! return a single part of that section.
+//! Serves the broker's section of the health report. There is also a separate route for each part
+//! of the section, which older controllers use.
 //!
-//! Invariant: a part that fails or is slow is listed as unfinished, and does not delay the others.
+//! Invariant: a part that fails or is slow is listed as unfinished, and does not delay the other
+//! parts.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -136,8 +136,8 @@ impl UsageCounter {
         self.record(Failure::now(api, error, message), Severity::Refusal);
     }
 
-    /// Records why a topic was not created for this client, whose response only says that the topic
-    /// is unknown. That response is counted separately.
+    /// Records why a topic was not auto-created for this client. The client's response only says
+    /// that the topic is unknown, and that error is counted separately.
     pub fn creation_refused(&self, api: ApiKey, topic: &str, message: Option<&str>) {
         let failure = Failure {
             topic: Some((shortened(topic), Uuid::nil())),

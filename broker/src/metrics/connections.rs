@@ -1,8 +1,8 @@
-//! The open and the recently closed connections, for the admin API's list of clients.
+//! Tracks the open and the recently closed connections, for the admin API's list of clients.
 //!
-//! Invariant: closed connections are kept as one entry per client, for a bounded number of clients.
-//! A refused client is evicted only by another refused client, and reports count the evicted
-//! clients.
+//! Invariant: each disconnected client has one entry, and the number of entries is bounded. A
+//! client whose requests were refused is evicted only to make room for another such client. Reports
+//! say how many clients were evicted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,13 +22,13 @@ use parking_lot::Mutex;
 
 use super::client_usage::{Usage, UsageCounter};
 
-/// The most clients that a report lists. It also limits the disconnected clients that are
-/// remembered, separately for refused clients and for the others.
+/// The maximum number of clients in a report. The same limit applies to each of the two lists of
+/// disconnected clients: the refused clients and all other clients.
 const MAX_CLIENTS: usize = 1_000;
 /// How long a client is remembered after a connection closed.
 const CLOSED_KEPT: Duration = Duration::from_secs(15 * 60);
-/// Clients that are evicted from the list of disconnected clients share one counter if they would
-/// have expired within this time of each other.
+/// Evicted clients are counted in buckets by the time at which their entries would have expired.
+/// This is the width of a bucket.
 const DROPPED_STEP: Duration = Duration::from_secs(60);
 /// Names that a client chooses, such as its client id, are truncated to this many characters in
 /// reports.
@@ -68,7 +68,8 @@ struct Closed {
 struct Departures {
     /// The clients, in the order in which their last connections closed.
     clients: LinkedHashMap<Client, Closed>,
-    /// How many clients were dropped to make room, by the time at which they would have expired.
+    /// The number of evicted clients, in buckets by the time at which their entries would have
+    /// expired.
     dropped: VecDeque<(Instant, usize)>,
 }
 
@@ -280,7 +281,7 @@ impl Drop for Listed {
             self.connections.open.lock().remove(&self.number),
             self.usage.usage(),
         );
-        // A connection without a request is a probe of the port.
+        // Do not remember a connection that sent no request, because it was only a port probe.
         if let Some((connection, _)) = removed.filter(|it| !it.0.is_node && !usage.is_unused()) {
             self.connections.remember(&connection, usage);
         }

@@ -164,8 +164,9 @@ impl Logins {
     }
 }
 
-/// Drops the refusals that would wrongly suggest a broken listener when no login has succeeded. A
-/// client that retries an outdated password also breaks off a TLS handshake now and then.
+/// Drops incidental refusals from the report of a listener that has had no successful login, so
+/// that the listener does not wrongly look broken. For example, a client that keeps retrying an
+/// outdated password also aborts a TLS handshake now and then.
 fn drop_incidental(refusals: &mut Vec<(&LoginRefusal, &Seen)>) {
     let named = refusals
         .iter()

@@ -20,14 +20,14 @@ const CHECKS_PER_OPERATION: u32 = 11;
 /// it.
 const CHECKS_UNTIL_HUNG: u32 = 20;
 
-/// A completed sync counts for this many checks (3 s) as proof that the disk works. Detecting a
-/// hang takes longer. So when shared storage slows down, an earlier sync cannot make one disk look
-/// healthy while another counts as hung.
+/// After a sync completes, the disk counts as working for this many checks (3 s). This is shorter
+/// than the time needed to detect a hang. So when shared storage stalls, no disk still looks
+/// healthy by the time another disk counts as hung.
 const CHECKS_IN_TIME: u32 = 12;
 
-/// A disk counts as late for twice as long as its late operation took, up to this many checks (30
-/// s). When shared storage recovers, the other disks need that time to complete their own late
-/// operations.
+/// After a very slow operation, a disk keeps the status `Late` for twice the operation's duration,
+/// but for at most this many checks (30 s). When shared storage recovers, this gives the other
+/// disks time to complete their own slow operations.
 const MAX_LATE_CHECKS: u32 = 120;
 
 /// A disk is probed with a directory sync only after this many checks in which no sync has
@@ -74,8 +74,8 @@ impl Usage {
         is_listed_online: bool,
     ) -> Self {
         match (status, verdict) {
-            // Until the metadata lists the directory as offline, the controllers may not have
-            // started the new leader epochs that its partitions need.
+            // Stay offline until the metadata lists the directory as offline. Before that, the
+            // controllers may not have started new leader epochs for the directory's partitions.
             _ if self == Self::Offline && is_listed_online => self,
             (SyncStatus::Hung, Some(HangVerdict::Dispensable)) => Self::Offline,
             (SyncStatus::Hung, Some(HangVerdict::Needed) | None) => self.max(Self::Restricted),
@@ -143,9 +143,10 @@ impl DiskWatch {
         }
     }
 
-    /// Whether the disk should be probed by syncing its directory. A directory's sync can be fast
-    /// while writes hang, so a disk is not probed while it has work, or while it is late and may be
-    /// about to count as hung.
+    /// Whether the disk should be probed by syncing its directory.
+    ///
+    /// Such a sync can be fast even while writes hang, and would then hide the hang. So a disk is
+    /// not probed while it has operations in flight, or while its status is `Late`.
     pub fn needs_probe(&self) -> bool {
         self.seen.is_empty()
             && self.status() != SyncStatus::Late

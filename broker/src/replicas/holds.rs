@@ -30,7 +30,8 @@ pub(super) struct HoldWatch {
 }
 
 impl HoldWatch {
-    /// Keeps the delays of `acks=1` writes up to date, until the future is dropped.
+    /// Runs the task that starts and ends the delaying of `acks=1` writes, until the future is
+    /// dropped.
     pub(super) async fn run(self) {
         let holds = self.membership.holds();
         let (mut changes, mut applied) = (holds.subscribe(), self.metadata.subscribe());
@@ -96,15 +97,16 @@ impl HoldWatch {
 
     fn successors(&self, (topic_id, index): Key) -> Option<Successors> {
         // Read the image before looking up the replica. An image is published only after its
-        // replicas have been created, so a replica that is missing then really has no log.
+        // replicas have been created. So if the lookup finds no replica, this broker really has no
+        // log for the partition.
         let image = self.metadata.image();
         if let Some(hosted) = self.replicas.get(topic_id, index) {
             // If the partition's lock is busy, the next poll tries again.
             return (!hosted.hangs())
                 .then(|| hosted.try_with(|partition, _| partition.successors()))?;
         }
-        // This broker has no log for the partition, so no broker lacks any of its records and any
-        // of them can take over.
+        // This broker has no log for the partition, so it has no records that could be lost. Any
+        // broker can take over.
         let partition = image.partition(topic_id, index);
         Some(Successors {
             leader_epoch: partition

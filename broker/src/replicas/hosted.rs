@@ -97,8 +97,8 @@ pub struct Hosted {
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
     pub(super) pulse: Arc<DiskActivity>,
-    /// Whether the replica is served even if its disk is hung, because it is still in the ISR and
-    /// no operation blocks its lock.
+    /// Whether the replica stays in service while its disk is hung. This is the case if it is still
+    /// in the ISR and no hung operation holds its lock.
     pub(super) outlasts_hang: AtomicBool,
     pub(super) sinks: Arc<EffectSinks>,
 }

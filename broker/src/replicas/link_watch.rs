@@ -1,9 +1,10 @@
-//! Finds the brokers that this broker cannot reach, for its heartbeats and the partitions it leads.
+//! Finds the brokers that this broker cannot reach. The result goes into heartbeats, and to the
+//! partitions that this broker leads.
 //!
-//! The link to a broker works if part of a Fetch response has recently arrived from it. The
-//! remaining brokers are probed, because a broker that has handed over its leaderships is no longer
-//! fetched from. Heartbeats also name the leaders whose links are saturated, because probes and
-//! records queue there without any fault.
+//! A broker counts as reachable if part of a Fetch response has recently arrived from it. All other
+//! brokers are probed, because nobody fetches from a broker that leads no partition. Heartbeats
+//! also name the leaders whose links are saturated. On such a link, probes and records are delayed
+//! even though nothing is broken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -74,9 +75,9 @@ impl LinkWatch {
         }
     }
 
-    /// Tells the partitions that this broker leads which brokers are unreachable, but only while
-    /// heartbeats fail. A broker that reaches the active controller learns of a new leader from the
-    /// metadata.
+    /// Passes the unreachable brokers to each partition that this broker leads. This is needed only
+    /// while heartbeats fail. Otherwise, this broker learns from the metadata if it has been
+    /// replaced as leader.
     async fn notify_leaders(&self, failures: &Failures) {
         if failures.is_empty() || !self.membership.heartbeat_failed() {
             return;
@@ -119,8 +120,8 @@ fn record(failures: &mut Failures, broker: BrokerId, epoch: BrokerEpoch, cause: 
 }
 
 /// Drops the failed probes of brokers that have since restarted or left. Such a probe says nothing
-/// about the link to the broker's new process. The controller would take such a report for a broken
-/// link before the next probe could withdraw it.
+/// about the broker's new process. If it were reported, the controller would treat the link as
+/// broken before the next probe could correct the report.
 fn drop_outdated(failures: &mut Failures, image: &MetadataImage) {
     failures.retain(|id, epoch| {
         image.is_active(*id)

@@ -36,8 +36,8 @@ const RETENTION_WHEN_FULL: Duration = Duration::from_secs(5);
 /// batches written since.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The shortest and the longest interval at which the broker confirms that its metadata is current,
-/// which it must do before it expires groups' committed offsets.
+/// The broker must confirm that its metadata is current before it expires groups' committed
+/// offsets. These are the shortest and the longest interval between two confirmations.
 const MIN_CONFIRMATION: Duration = Duration::from_secs(1);
 const MAX_CONFIRMATION: Duration = Duration::from_secs(60);
 
@@ -122,9 +122,9 @@ impl Retention<'_> {
         let mut passes = every(period);
         let mut budget = EventBudget(EventBudget::BURST);
         while next_retention(&mut passes, dir, stop).await {
-            // Read the time before confirming that the metadata is current. If the process is
-            // paused after the confirmation, retention then uses the earlier time, and deletes
-            // nothing extra under settings that may have changed.
+            // Read the time first, and then confirm that the metadata is current. In the opposite
+            // order, the process could be paused between the two steps. Retention would then
+            // combine a later time with outdated settings, and could delete too much.
             let now = self.clock.earliest_now();
             let confirmation = stop.run_until_cancelled(self.freshness.confirm("retention"));
             let Some(is_confirmed) = confirmation.await else {
@@ -167,9 +167,9 @@ async fn write_checkpoints(
             replicas.checkpoint(id);
             replicas.snapshot_producers(id, SNAPSHOT_INTERVAL);
             if is_first {
-                // A file counts as unused if it was not used between two calls of `close_unused`.
-                // So only one directory's loop may make that call, or files would be closed too
-                // early.
+                // `close_unused` closes the files that have not been used since its previous call.
+                // Only the first directory's loop calls it, because more frequent calls would close
+                // files too early.
                 OpenFiles::of_process().close_unused();
             }
         })

@@ -42,8 +42,9 @@ const MAX_REPAIRS: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The least wait after a failed attempt. One that took longer is followed by as long a wait.
 const RETRY: Duration = Duration::from_millis(500);
-/// Reading a worn sector can take seconds to fail. So retries of a failed read may use only
-/// 1/`READ_RETRY_SHARE` of the disk's time, but never wait longer than `MAX_READ_RETRY`.
+/// A read of a worn sector can take seconds to fail. Retries are therefore spaced out, so that they
+/// use at most 1/`READ_RETRY_SHARE` of the disk's time. `MAX_READ_RETRY` caps the wait between two
+/// retries.
 const READ_RETRY_SHARE: u32 = 10;
 const MAX_READ_RETRY: Duration = Duration::from_secs(60);
 /// The timeouts for a request that is answered from memory, and for one that reads the disk.

@@ -166,8 +166,8 @@ impl ReplicaManager {
         for (_, dir) in self.log_dirs().roots() {
             dir.finish_recovery();
         }
-        // Opening a log deletes the saved copies of truncated records if the log still has those
-        // records, so the index of the copies must be refreshed.
+        // Opening a log deletes any salvaged copy whose records are still in the log. So the index
+        // of salvaged copies must be refreshed.
         self.hosts.dependencies.salvage.request_scan();
         opened
     }
@@ -244,14 +244,16 @@ impl ReplicaManager {
             .snapshot_producers(&self.hosts, directory, interval);
     }
 
-    /// Returns the lowest percentage of time for which background work may use any of the disks.
+    /// Each disk limits background work to a percentage of its time. Returns the lowest of these
+    /// percentages.
     pub fn background_share(&self) -> Share {
         let (pacers, now) = (self.hosts.pacers.values(), self.hosts.now());
         let shares = pacers.map(|pacer| pacer.lock().share(now));
         shares.min().unwrap_or_default()
     }
 
-    /// Returns by how many bytes a second the catching-up replicas have lately reduced their lag.
+    /// Returns how fast the replicas that are catching up have recently reduced their lag, in bytes
+    /// per second.
     pub(crate) fn copy_gain(&self) -> Option<i64> {
         let now = self.hosts.now().monotonic;
         self.hosts.copy_gain.lock().per_second(now)
@@ -286,10 +288,12 @@ impl ReplicaManager {
     }
 
     /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
-    /// now be reported to the controllers. An assignment can be reported once its log is durable,
-    /// or if its directory has failed. An empty log in a failed directory is assigned to
-    /// `DirectoryId::LOST`. Since the log is empty, no records are lost. A replica on a hung disk
-    /// is reported without its sync, so that another replica becomes the leader.
+    /// now be reported to the controllers.
+    ///
+    /// An assignment can be reported once its log is durable, or if its directory has failed. An
+    /// empty log in a failed directory is reported as `DirectoryId::LOST`, which loses no records.
+    /// On a hung disk, the assignment is reported without waiting for the sync, so that another
+    /// replica can become the leader.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let mut by_directory: BTreeMap<DirectoryId, Vec<Placement>> = BTreeMap::new();
         for placement @ (_, _, directory) in placements {

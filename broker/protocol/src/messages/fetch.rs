@@ -138,8 +138,8 @@ message! {
         /// Kuorum's own field, for followers outside the ISR: approximately how many bytes the
         /// leader has from the fetch offset on.
         remaining_bytes: i64 [12..] tag 19318,
-        /// Kuorum's own field: the percentage of the time in which a follower outside the ISR may
-        /// fetch, or 0 if the follower must not be slowed down.
+        /// Kuorum's own field, which throttles a follower outside the ISR: the percentage of its
+        /// time that the follower may spend fetching. 0 means that the follower is not throttled.
         copy_share: i8 [12..] tag 19319,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],

@@ -269,8 +269,8 @@ impl SaslLogin {
     }
 
     /// Whether `error` means that the client's credentials are outdated, so that every broker would
-    /// refuse them. Passwords in a listener's own settings do not count, because they may differ
-    /// between brokers.
+    /// refuse them. A mismatch with a password from the listener's own settings does not count,
+    /// because those settings may differ between brokers.
     fn is_outdated(&self, error: &AuthError) -> bool {
         let is_scram = matches!(self.session.mechanism(), Some(Mechanism::Scram(_)));
         let mut options = self.listener.sasl.iter();

@@ -44,7 +44,8 @@ pub struct DecodedBatch {
 #[derive(Debug)]
 pub struct BatchCache {
     ordinary: Mutex<Lru>,
-    /// The batches that are larger than the cache. Each fetch would otherwise decompress its own copy.
+    /// Holds the batches that are too large for the main cache. Without this, each fetch would
+    /// decompress its own copy.
     oversized: Mutex<Lru>,
     decoding: [tokio::sync::Mutex<()>; DECODE_LOCKS],
     hasher: RandomState,
@@ -135,8 +136,8 @@ impl BatchCache {
             .await
     }
 
-    /// Drops the oversized batches if they are no longer used. Returns how much of
-    /// `share.memory.max.bytes` they take.
+    /// Drops the oversized batches if they are no longer used. Returns how many bytes of oversized
+    /// batches still count against `share.memory.max.bytes`.
     pub fn trim_oversized(&self) -> usize {
         let mut oversized = self.oversized.lock();
         if oversized

@@ -66,8 +66,9 @@ pub struct RecordCopy {
 impl From<&RawRecord<'_>> for RecordCopy {
     fn from(record: &RawRecord<'_>) -> Self {
         let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
-        // Drop the failure headers of an earlier dead letter, so that a record that was sent back
-        // and fails again describes only its latest failure.
+        // The record may be a dead letter that was sent back to its topic and has failed again.
+        // Drop its old failure headers, so that the new dead letter describes only the latest
+        // failure.
         let headers = record
             .headers()
             .filter(|(name, _)| !name.starts_with(HEADER_PREFIX.as_bytes()));

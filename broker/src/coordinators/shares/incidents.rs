@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// How long expired record locks are reported after the last one. `DISCARDS_LIFETIME` is the
-/// equivalent for discarded records.
+/// Expired record locks are reported for this long after the most recent expiry.
+/// `DISCARDS_LIFETIME` is the equivalent for discarded records.
 const LOCKS_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const DISCARDS_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// The least time between two log lines about the same kind of incident in one share-partition.

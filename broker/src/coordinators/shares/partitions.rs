@@ -33,7 +33,7 @@ use crate::config::BrokerConfig;
 use crate::replicas::archive::reader::RemoteReader;
 use crate::replicas::replica_manager::ReplicaManager;
 
-/// How often the cache is trimmed, and retention is told which failed records it must keep.
+/// The interval for trimming the cache, and for updating which failed records retention must keep.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -1,10 +1,11 @@
-//! Remembers partitions' earlier end offsets, which give an upper bound on how long an unread
-//! record has been in its log.
+//! Remembers each partition's earlier end offsets. They give an upper bound on how long an unread
+//! record has been in the log.
 //!
-//! A record's timestamp cannot show this: producers set it, so a record that was stamped hours ago
-//! may have just arrived.
+//! A record's timestamp cannot show this. Producers set the timestamp, so a record that was stamped
+//! hours ago may have just arrived.
 //!
-//! Invariant: the bound is never below the real wait, so it cannot hide a group that is behind.
+//! Invariant: the bound is never below the record's real time in the log, so a lagging group is
+//! never hidden.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -40,8 +41,8 @@ impl Arrivals {
         }
         ends.retain(|&(time, earlier)| earlier < end && at.since(time) < KEPT);
         ends.push((at, end));
-        // Always keep the second newest observation: if a group keeps up, its unread records
-        // arrived after that observation.
+        // Thin out the old observations, but always keep the second newest. For a group that keeps
+        // up, that observation is the best bound on when its unread records arrived.
         for middle in (1..ends.len().saturating_sub(2)).rev() {
             let (older, newer) = (ends[middle - 1].0, ends[middle + 1].0);
             if newer.since(older) <= MIN_GAP.max(at.since(newer) / 4) {
@@ -50,7 +51,8 @@ impl Arrivals {
         }
     }
 
-    /// Returns the last time at which the records from `next` on are known not to have arrived.
+    /// Returns the time of the latest observation in which the record at `next` had not arrived
+    /// yet.
     pub fn absent_at(&self, partition: Key, next: Offset) -> Option<Monotonic> {
         let mut ends = self.ends.get(&partition)?.iter();
         ends.rfind(|(_, end)| *end <= next).map(|(at, _)| *at)

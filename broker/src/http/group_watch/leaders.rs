@@ -104,9 +104,9 @@ impl PartitionOffsets {
         (self.unread_since).map(|stamped| self.absent_at.map_or(stamped, |at| at.max(stamped)))
     }
 
-    /// Returns how many offsets from `next` on have been deleted, if any. A single offset is
-    /// ignored if it may be a transaction marker, because a consumer that has read everything can
-    /// be one marker behind.
+    /// Returns how many offsets from `next` on have been deleted, if any. If the log may have
+    /// transaction markers, a single deleted offset is ignored. A consumer that has read every
+    /// record can still be one offset behind, because the last offset is a marker.
     pub fn deleted_from(self, next: Offset) -> Option<i64> {
         Some(self.start.0 - next.0).filter(|deleted| *deleted > i64::from(self.may_have_markers))
     }
@@ -211,8 +211,8 @@ impl Leaders {
         }
     }
 
-    /// Remembers the partition's end offset, and uses the end offsets seen earlier to add the last
-    /// time at which the unread records had not arrived yet.
+    /// Records the partition's current end offset, and fills in `place.absent_at` from the end
+    /// offsets that were recorded earlier.
     fn with_arrival(
         &self,
         image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! What the health report says about the groups of one coordinator. This is pure logic.
+//! Builds the part of the health report that covers one coordinator's groups. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use super::report::Report;
 const MAX_LISTED: usize = 5_000;
 
 impl Survey {
-    /// Returns the share groups' partitions that have a blocked key, a delivery or dead-letter
-    /// error or a full window of in-flight records, or whose state is unknown.
+    /// Returns the share-partitions that have a problem. The problems are a blocked key, a delivery
+    /// error, a dead-letter error, a full window of in-flight records, and an unknown state.
     pub fn share_problems(&self) -> CoordinatorPage<(String, GroupPartition)> {
         let is_fine = |share: &ShareProgress| {
             share.in_flight.is_some()

@@ -148,9 +148,9 @@ impl Report {
         }
     }
 
-    /// Clears `expired_offsets` where the group's committed or pending offset has reached the log
-    /// start. Kafka Streams purges records right after a commit, so the offsets in this report may
-    /// not include that commit yet.
+    /// Clears `expired_offsets` for each partition in which the group's `current` offset, committed
+    /// or pending, has reached the log start. Kafka Streams deletes records right after it commits.
+    /// So this report may show the deletion but not yet the commit.
     pub(super) fn recheck_expired(&mut self, current: &Overview) {
         for progress in &mut self.partitions {
             let offsets = current
@@ -342,8 +342,8 @@ mod tests {
 
     #[test]
     fn a_record_waits_since_its_timestamp_or_its_arrival_whichever_is_later() {
-        // Columns, in milliseconds: the age of the record's timestamp, how long ago the record had
-        // not yet arrived, and the expected wait.
+        // Columns, in milliseconds: the age of the record's timestamp, the age of the last
+        // observation from before the record arrived, and the expected waiting time.
         for row @ (stamped_ms, absent_ms, expected) in [
             (7_200_000, None, 7_200_000),
             (7_200_000, Some(15_000), 15_000),

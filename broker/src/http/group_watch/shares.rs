@@ -210,9 +210,10 @@ impl GroupWatch {
         share_settings(&self.config.share, &self.leaders.metadata.image(), group)
     }
 
-    /// Finds the share-partitions coordinated by this broker whose failed records must still be
-    /// dead-lettered, and makes their partition leaders load them. Otherwise a leader that missed
-    /// the failure would not write to the dead-letter topic until a member fetches.
+    /// Periodically looks in this broker's share coordinator for share-partitions that still have
+    /// records to dead-letter, and asks their partition leaders to load them. Otherwise a leader
+    /// that has not loaded such a share-partition would write no dead letters until a member
+    /// fetches.
     pub(super) async fn resume_letters(&self) {
         loop {
             self.clock.sleep(LETTER_CHECK_INTERVAL).await;

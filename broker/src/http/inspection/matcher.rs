@@ -13,8 +13,8 @@ use super::substring::Substring;
 pub(super) struct Matcher {
     pub times: RangeInclusive<Timestamp>,
     key: Option<Vec<u8>>,
-    /// The forms of the requested key that a record's decoded key may equal: the text as given, as
-    /// a JSON string, or as compact JSON.
+    /// The requested key in three forms: as given, as a JSON string, and as compact JSON. A record
+    /// matches if its decoded key equals any of these forms.
     decoded_keys: Vec<Vec<u8>>,
     search: Option<Substring>,
     /// The binary encodings of the key and of the search text, if they parse as an int, a long or a

@@ -112,7 +112,8 @@ pub(super) struct Decoder {
     topic: String,
     /// The formats that the user chose: first for values, then for keys.
     formats: [Option<DataFormat>; 2],
-    /// For values and for keys, so that binary keys cannot use up the values' lookups.
+    /// The registry lookups: first for values, then for keys. They are counted separately, so that
+    /// binary keys cannot use up the lookups that values need.
     lookups: [Lookups; 2],
     json: Vec<u8>,
     error: String,

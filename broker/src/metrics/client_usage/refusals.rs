@@ -1,8 +1,8 @@
-//! Tells errors that lock a client out ("refusals") from the ordinary errors of a failover or a
-//! rebalance, and keeps each client's latest refusals.
+//! Distinguishes errors that lock a client out ("refusals") from the ordinary errors of a failover
+//! or a rebalance, and keeps each client's latest refusals.
 //!
-//! Invariant: an error that clients normally recover from by themselves counts as a refusal only if
-//! it keeps recurring.
+//! Invariant: if clients normally recover from an error by themselves, the error counts as a
+//! refusal only if it keeps recurring.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) enum Severity {
     /// The error is part of normal operation: the client finds the new leader, rejoins its group,
     /// or expects this answer.
     Ordinary,
-    /// A retry normally succeeds, but the cause can last, as a full disk does.
+    /// A retry normally succeeds, but the cause can persist (a full disk, for example).
     RefusalIfLasting,
     Refusal,
 }

@@ -26,9 +26,9 @@ pub(super) async fn run(archive: Arc<Archive>) {
     loop {
         let requested = archive.replicas.start_requested();
         let _ = timeout(archive.scan_interval(), requested).await;
-        // Read the time before confirming that the metadata is current. If the process is paused
-        // after the confirmation, retention then uses the earlier time, and deletes nothing extra
-        // under settings that may have changed.
+        // Read the time first, and then confirm that the metadata is current. In the opposite
+        // order, the process could be paused between the two steps. Retention would then combine a
+        // later time with outdated settings, and could delete too much.
         let now = archive.clock.earliest_now();
         let expires =
             retention_at <= Instant::now() && freshness.confirm("retention of tiered topics").await;

@@ -25,8 +25,8 @@ pub(crate) async fn read(
     Ok(batches)
 }
 
-/// Like [`read`], but only the first batch may exceed `max_bytes`. Also returns how many bytes of
-/// the log remain from this read on.
+/// Like [`read`], but reads at most `max_bytes`, unless the first batch alone is larger. Also
+/// returns the number of bytes from the start of this read to the end of the log.
 pub(super) async fn read_up_to(
     hosted: &Arc<Hosted>,
     from: Offset,

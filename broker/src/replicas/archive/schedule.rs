@@ -26,7 +26,7 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 pub(super) enum Failure {
     #[error(transparent)]
     Store(#[from] ArchiveError),
-    /// The broker's own disk has no room for the work, or cannot take its files.
+    /// The broker's local disk has no room for the work, or its files could not be written there.
     #[error("{0}")]
     Disk(String),
     #[error("{0}")]

@@ -69,8 +69,8 @@ impl<'a> Pacer<'a> {
         self.replica = Some(Arc::clone(replica));
     }
 
-    /// Returns the pacing of the current log's disk, or `None` if the cleaner must not pause
-    /// because it is behind or the disk is short of space.
+    /// Returns the pacing state of the current log's disk. Returns `None` if the cleaner must run
+    /// without pauses, because compaction is behind or the disk is short of space.
     fn pacing(&self) -> Option<&Pacing> {
         let replica = self.replica.as_ref()?;
         let is_urgent = self.policy.is_behind() || replica.space().level() >= SpaceLevel::Low;

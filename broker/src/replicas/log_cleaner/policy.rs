@@ -1,11 +1,12 @@
 //! Decides how fast the log cleaner works. Does no I/O and reads no clock.
 //!
-//! The cleaner pauses whenever the other background work on its disk does, unless compaction has
-//! fallen behind.
+//! The cleaner pauses together with the other background work on its disk. It skips these pauses if
+//! compaction has fallen behind.
 
 use std::time::Duration;
 
-/// The least work between two pauses, so that a pass ends even if the clock stands still.
+/// The cleaner works for at least this long between two pauses, so that a compaction pass finishes
+/// even if the clock stands still.
 const WORK_STEP: Duration = Duration::from_micros(300);
 /// The shortest pause for the rate limit.
 const MIN_THROTTLE: Duration = Duration::from_millis(10);

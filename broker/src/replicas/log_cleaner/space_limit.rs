@@ -24,8 +24,8 @@ pub(super) struct Allowance<'a> {
 
 impl<'a> Allowance<'a> {
     /// Works out how much space compaction may use. On a disk that is already full, compaction may
-    /// use the reserved space, because it frees space in the end. It leaves half of the remaining
-    /// space for the internal topics.
+    /// use the reserved space, because compacting eventually frees space. Half of the remaining
+    /// space is left for the internal topics.
     pub(super) fn new(space: &'a SpaceGauge) -> Self {
         let level = space.level().clamp(SpaceLevel::Low, SpaceLevel::Full);
         let bytes = space.room().saturating_sub(MARGIN_BYTES) / 2;

@@ -22,8 +22,7 @@ use crate::replicas::disk_watch::{DiskWatch, Usage};
 pub(super) struct Hangs {
     replicas: Arc<ReplicaManager>,
     disks: BTreeMap<DirectoryId, Disk>,
-    /// Whether a partition that this broker leads may still have a follower marked as having a hung
-    /// disk.
+    /// Whether any partition led by this broker may still have a follower that is marked as hung.
     has_hung_followers: bool,
 }
 
@@ -116,9 +115,9 @@ impl Hangs {
         }
     }
 
-    /// Tells each partition led here which of its followers have a hung disk, and marks the
-    /// replicas that are served despite a hung disk. Returns whether any replica was skipped
-    /// because its lock was busy.
+    /// Passes the followers with a hung disk to each partition that this broker leads. Also marks
+    /// the local replicas that stay in service despite a hung disk. Returns whether any replica was
+    /// skipped because its lock was busy.
     async fn update_replicas(&self, orders: &DiskOrders) -> bool {
         let (hosts, image) = (&self.replicas.hosts, self.replicas.image());
         let mut missed_some = false;

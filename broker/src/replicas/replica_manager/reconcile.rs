@@ -37,8 +37,8 @@ impl ReplicaManager {
         self.reconcile(&mut applying, delta).await;
     }
 
-    /// Applies the newest metadata image again, to the parts that `delta` lists, or to everything
-    /// without a delta.
+    /// Applies the newest metadata image again. If `delta` is given, only the parts that it lists
+    /// are applied.
     pub(super) async fn apply_again(self: &Arc<Self>, delta: Option<MetadataDelta>) {
         let mut applying = self.applying.lock().await;
         // Do nothing during startup. The initial metadata image is empty, so every log would seem

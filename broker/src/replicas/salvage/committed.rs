@@ -1,8 +1,8 @@
-//! Remembers, for the health report, the truncations of acknowledged records that no unclean
-//! election explains.
+//! Tracks the truncations that removed acknowledged records without an unclean election. The health
+//! report lists them.
 //!
 //! A truncation is reported for as long as the saved copy of its records exists. If the records
-//! could not all be saved, it is reported until the broker restarts.
+//! could not all be saved, the truncation is reported until the broker restarts.
 
 use kuorum_metadata::rpc::internal::CommittedTruncation;
 use kuorum_partition::{LACKS_COMMITTED, REPLACED_BY_MIRROR, Truncation};

@@ -1,6 +1,6 @@
-//! The salvage store, which keeps and serves copies of the records that this broker's replicas
-//! truncated after unclean leader elections, or had acknowledged with `acks=1` before they were
-//! replicated. Each saved range of records is called an item.
+//! The salvage store, which keeps and serves copies of records that this broker's replicas have
+//! truncated. Records are saved after an unclean leader election, or if this broker had
+//! acknowledged them with `acks=1`. Each saved range of records is called an item.
 //!
 //! Invariant: the files are the source of truth, and all other state can be rebuilt from them.
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
@@ -191,8 +191,7 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
-    /// Makes [`Self::run`] compare the in-memory index of saved truncated records with the files on
-    /// disk.
+    /// Makes [`Self::run`] scan the salvage files on disk and refresh the in-memory index.
     pub fn request_scan(&self) {
         self.wake.notify_one();
     }

@@ -162,9 +162,10 @@ fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataRespons
     }
 }
 
-/// Waits until the unreachable leaders of the requested partitions are replaced or reachable again,
-/// or have been listed by `lost` for a second. If the response named a dead leader, librdkafka
-/// would request metadata again only a second later.
+/// Delays a Metadata response while a requested partition has an unreachable leader. The wait ends
+/// when the leader is replaced, is reachable again, or has been listed by `lost` for a second. If
+/// the response named a dead leader, librdkafka would wait a whole second before it requested
+/// metadata again.
 #[cfg_attr(feature = "mutations", without(MetadataHidesLostLeader => ()))]
 pub(super) async fn wait_for_new_leaders(
     metadata: &MetadataCache,
@@ -227,9 +228,9 @@ pub(super) struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Returns the leader's id even if it is unreachable. librdkafka caches "no leader", and for a
-    /// topic that it neither reads nor writes, it then fails every offset query for minutes without
-    /// asking again.
+    /// Returns the leader's id even if the leader is unreachable. Answering "no leader" would be
+    /// worse, because librdkafka caches that answer. If it neither reads nor writes the topic, it
+    /// does not refresh the metadata for minutes, and all its offset queries fail meanwhile.
     #[cfg_attr(feature = "mutations", without(
         MetadataHidesLostLeader if self.who.lost.contains(&BrokerId(partition.leader)) => BrokerId::NONE.0
     ))]

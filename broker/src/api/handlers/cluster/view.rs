@@ -48,9 +48,9 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
         .collect()
 }
 
-/// Returns the brokers that Metadata lists: those in service or, if no broker is in service, the
-/// fenced brokers. librdkafka forgets every address that a response omits, and would have no broker
-/// left to ask.
+/// Returns the brokers that a Metadata response lists. These are normally the brokers in service.
+/// If there are none, the fenced brokers are listed instead. librdkafka forgets every address that
+/// a response omits, so an empty list would leave it with no broker to ask.
 #[cfg_attr(feature = "mutations", without(MetadataListsNoBroker => nodes_in_service(image, listener)))]
 pub fn nodes_to_list(image: &MetadataImage, listener: &str) -> Vec<Node> {
     let in_service = nodes_in_service(image, listener);

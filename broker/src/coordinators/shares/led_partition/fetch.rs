@@ -22,9 +22,9 @@ use crate::replicas::parked_fetch::{Interest, ParkedFetch};
 /// ahead sends its acknowledgements only after the response.
 const HOLDER_WAIT: Duration = Duration::from_millis(5);
 
-/// After a share consumer crashes, a record's last delivery attempt goes only to a member that has
-/// been running for a multiple of this time. The multiple differs between brokers, so that last
-/// attempts from several brokers do not end up in the same poll.
+/// After a share consumer crashes, a new member must run for a while before it gets a record's last
+/// delivery attempt. That delay is one to five times this duration, depending on the broker id. The
+/// delays differ so that last attempts from several brokers do not end up in the same poll.
 const SETTLING_STEP: Duration = Duration::from_millis(500);
 
 /// A share session's use of a share-partition, which keeps it loaded.

@@ -155,8 +155,9 @@ impl LedPartition {
             .ok()?
     }
 
-    /// Gives up on the failed records below `end` that block their keys, so that they go to the
-    /// dead-letter topic. Retention is waiting to remove those records.
+    /// Schedules the blocked records below `end` for dead-lettering, because retention is waiting
+    /// to remove them. A blocked record is a failed record that holds up the later records with its
+    /// key.
     pub fn expire_blocked(&self, end: Offset) {
         if let Ok(records @ 1..) = self.change(|state, _| state.expire_blocked(end)) {
             let (group, topic) = (&*self.key.group, &*self.log.hosted.topic);

@@ -24,7 +24,7 @@ const SCAN_BYTES: usize = 64 << 10;
 const SLOW_READ: Duration = Duration::from_millis(20);
 /// How long a status request may read ahead.
 const FILL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a status request may spend reading the keys that failed records are blocking.
+/// How long a status request may spend reading the keys of blocked records.
 const KEYS_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most memory that a fetch holds in decompressed batches, which the cache may have evicted.
 const MAX_HELD_BYTES: usize = 16 << 20;
@@ -64,8 +64,9 @@ impl LedPartition {
                         .clock
                         .instant(now.monotonic + it.settings().lock_duration),
                 );
-                // While the records were read, another partition may have added to the response, or
-                // one of the records may have gone to another member and reached its last delivery.
+                // Check again which records may be delivered. During the read, another partition
+                // may have added records to the response. One of the selected records may also have
+                // gone to another member, and may now be on its last delivery attempt.
                 it.tick(now);
                 let offered = it.heads(fetch.member, heads.len(), 1, fetch.isolation(settled_at));
                 selection
@@ -102,8 +103,8 @@ impl LedPartition {
         }
     }
 
-    /// Returns the keys of the records at `offsets` that can be read in time. A record without a
-    /// key has `None`.
+    /// Reads the keys of the records at `offsets`, and leaves out the records that cannot be read
+    /// within `KEYS_TIMEOUT`. The key is `None` for a record without a key.
     pub async fn keys_at(
         &self,
         offsets: impl Iterator<Item = Offset>,

@@ -1,8 +1,9 @@
 //! Keeps retention from removing failed records before they are written to a dead-letter topic.
 //!
-//! Only a loaded share-partition knows its failed records. So after an election, and after a
-//! share-partition was unloaded, retention waits until each group's state has been read from the
-//! share coordinator and the share-partitions with an unwritten dead letter are loaded.
+//! The leader knows a share-partition's failed records only while the share-partition is loaded. So
+//! retention pauses after an election, and after a share-partition is unloaded. The leader then
+//! reads each group's state from the share coordinator, and loads the share-partitions that still
+//! have records to dead-letter. After that, retention resumes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ struct Hold {
     hosted: Arc<Hosted>,
     /// The share-partitions of the groups that have a dead-letter topic.
     groups: Vec<Arc<LedPartition>>,
-    /// The leader epoch in which `groups` was found to include every share-partition with a record
-    /// that must still be dead-lettered.
+    /// The leader epoch in which `groups` was last confirmed to be complete. It is complete if it
+    /// includes every share-partition that still has records to dead-letter.
     complete_in: Option<LeaderEpoch>,
 }
 
@@ -79,8 +80,8 @@ impl SharePartitions {
         }
     }
 
-    /// Returns the partitions that this broker leads and whose retention waits for their share
-    /// groups' state to be read from the share coordinators.
+    /// Returns the partitions led by this broker whose retention is paused until their share
+    /// groups' state has been read from the share coordinators.
     fn awaiting_holds(&self) -> Vec<(Arc<Hosted>, LeaderEpoch)> {
         let image = self.resources.metadata.image();
         // If no group has a dead-letter topic, skip the cost of visiting every replica.
@@ -99,7 +100,7 @@ impl SharePartitions {
         awaiting.collect()
     }
 
-    /// Loads each share-partition of `hosted` that has records that must still be dead-lettered.
+    /// Loads each share-partition of `hosted` that still has records to dead-letter.
     async fn search(
         &self,
         hosted: Arc<Hosted>,
@@ -122,8 +123,8 @@ impl SharePartitions {
 
     fn keys_with_letters(&self, hosted: &Hosted) -> Vec<ShareKey> {
         let image = self.resources.metadata.image();
-        // Without the share state topic there is no stored state, and reading a state would create
-        // the topic.
+        // If the share state topic does not exist, no state is stored. Return early, because a read
+        // would create the topic.
         if image.topic(SHARE_GROUP_STATE).is_none() {
             return Vec::new();
         }
@@ -171,9 +172,9 @@ impl Hold {
         let mut groups = self.groups.clone();
         groups.retain(|group| group.writes_letters());
         let lowest = groups.iter().filter_map(|it| it.retention_hold()).min();
-        // Check for ended share-partitions only after reading the offsets that retention must keep.
-        // An ended share-partition reports no such offset, so checking first could miss its failed
-        // records.
+        // Read `lowest` first, and only then check for share-partitions that have ended. An ended
+        // share-partition reports no offset to keep. In the opposite order, a share-partition could
+        // end between the two steps, and its failed records would go unnoticed.
         let count = groups.len();
         groups.retain(|group| !group.has_ended());
         let wanted = self.hosted.try_with(|log, _| {

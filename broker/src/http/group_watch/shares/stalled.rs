@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use crate::http::group_watch::GroupWatch;
 
-/// A POST with an array of group ids returns each group's members that are fetching. Only brokers
-/// call this route.
+/// The route that reports which members are fetching. The POST body is an array of group ids, and
+/// the response lists the fetching members of each group. Only brokers call this route.
 pub(crate) const PATH_FETCHING: &str = "/internal/v1/groups/fetching-members";
 /// A member is stalled once it has not fetched in two consecutive intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -36,8 +36,9 @@ impl GroupWatch {
         }
     }
 
-    /// Returns each group's members that no broker has seen fetching in the last interval. A broker
-    /// that does not respond makes its members seem quiet, which only gives their partitions more readers.
+    /// Returns, for each group, the members that have not fetched from any broker in the last
+    /// interval. If a broker does not respond, the members that fetch from it may be listed
+    /// wrongly. That is harmless, because their partitions only get additional members.
     async fn quiet_members(&self) -> Members {
         let mut quiet = Members::new();
         self.coordinators.for_each_loaded(|shard| {

@@ -11,7 +11,7 @@ use kuorum_storage::Space;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub all: u64,
-    /// The size of the download being decided on, plus the smaller downloads, which run before it.
+    /// The size of this download plus the sizes of all smaller downloads, which run before it.
     pub up_to_own: u64,
     /// The bytes already fetched from the archive by all downloads that are due on this disk.
     pub downloaded: u64,

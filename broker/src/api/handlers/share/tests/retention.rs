@@ -8,7 +8,8 @@ use crate::replicas::hosted::Hosted;
 const LETTERS: (&str, &str) = ("errors.deadletterqueue.topic.name", "dlq.missing");
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Returns a queue without members, whose only record got an acknowledgement of type `kind`.
+/// Returns a queue with one record and no members. The record has been acknowledged with the
+/// acknowledgement type `kind`.
 async fn queue_after(kind: i8, group_configs: &[(&str, &str)]) -> Queue {
     let queue = Queue::new("", group_configs).await;
     queue.produce(0, "a");
@@ -38,7 +39,8 @@ fn deletes(queue: &Queue) -> bool {
 async fn a_new_leader_keeps_a_blocked_record_for_its_letter() {
     let queue = queue_after(REJECT, &[ORDERED, LETTERS]).await;
     queue.elect("orders", Some(1), 1).await;
-    // Imitate a former follower, which has never been told which records retention must keep.
+    // Imitate a replica that was a follower until now, and so does not know which records retention
+    // must keep.
     orders_log(&queue).with(|log, _| log.hold_retention(None));
     assert!(!deletes(&queue), "deleted before the state was loaded");
     sleep(Duration::from_secs(3)).await;
