@@ -555,10 +555,12 @@ impl<D: Dir> LogDirs<D> {
         has_room
     }
 
-    /// Chooses the log directory for a new log: the preferred one ([`Self::prefer`]), or else the
-    /// online one with the fewest partitions, avoiding hung and full disks. `planned` counts the
-    /// logs that a directory is about to get. Does no I/O, and returns `None` if no directory
-    /// works.
+    /// Chooses the log directory for a new log, without doing any I/O. Returns `None` if every
+    /// directory is offline.
+    ///
+    /// The preferred directory ([`Self::prefer`]) is chosen unless its disk hangs. Otherwise the
+    /// directory with the fewest partitions is chosen, avoiding hung and full disks. `planned`
+    /// returns the number of logs that are about to be created in a directory.
     pub fn choose(
         &self,
         topic: &str,
@@ -585,7 +587,7 @@ impl<D: Dir> LogDirs<D> {
     /// Creates a log in the directory that [`Self::choose`] returns.
     ///
     /// # Errors
-    /// `Storage`, also when no directory works.
+    /// `Storage`, if the log cannot be created or every directory is offline.
     pub fn create_log(
         &self,
         topic: &str,

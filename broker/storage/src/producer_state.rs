@@ -131,8 +131,8 @@ impl Producer {
     }
 }
 
-/// Whether `sequence` comes after `other`. Sequences wrap from `i32::MAX` to zero, so the shorter
-/// distance decides.
+/// Whether `sequence` comes after `other`. Sequence numbers wrap from `i32::MAX` to zero, so
+/// "after" means ahead by less than half of that range.
 pub fn is_after(sequence: Sequence, other: Sequence) -> bool {
     (1..i32::MAX / 2).contains(&(sequence.0.wrapping_sub(other.0) & i32::MAX))
 }
@@ -209,10 +209,11 @@ impl ProducerStates {
     /// Validates a batch from a client or a group coordinator before it is assigned offsets. Group
     /// coordinator batches have no sequence.
     ///
-    /// A transactional batch is a duplicate only within the open transaction. After an abort,
-    /// librdkafka gives new records the sequences of batches that got no response. Acknowledging
-    /// such a batch as a duplicate would lose the new records. Appending it is wrong too, because a
-    /// delayed batch of the ended transaction looks the same.
+    /// A transactional batch counts as a duplicate only if the original is in the open transaction.
+    /// If the batch repeats a sequence of an ended transaction, it is refused, because it can be
+    /// either of two things. It may hold new records, since librdkafka reuses the sequences of
+    /// unacknowledged batches after an abort. Or it may be a delayed batch of the ended
+    /// transaction, which must not be appended.
     ///
     /// # Errors
     /// `OutOfOrderSequence`, `ReusedSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`,

@@ -165,9 +165,9 @@ impl<D: Dir> Recoverer<'_, D> {
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Unreadable if known.recovery_point > Offset::ZERO => {
-                // The checkpointed log start may be stale, so also use the first segment's base
-                // offset, as `check_start` does. Otherwise one failed read would report deleted
-                // records as lost.
+                // The checkpointed log start may be stale, so raise it to the first segment's base
+                // offset, as `check_start` does. With a stale log start, recovery would report
+                // deleted records as lost.
                 let first = bases(&entries).first().copied();
                 let start = known.log_start.max(first.unwrap_or_default());
                 START.write(dir, start)?;

@@ -552,7 +552,8 @@ fn copy<D: Dir>(
     Ok((until > first).then_some((Part { name, bytes }, until)))
 }
 
-/// Returns the batch that contains `offset`, or else the segment's next one.
+/// Returns the batch that contains `offset`. If no batch does, returns the segment's first batch
+/// after `offset`.
 pub(crate) fn find_batch<D: Dir>(
     segment: &Segment<D>,
     offset: Offset,

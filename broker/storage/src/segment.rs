@@ -555,9 +555,9 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Switches to a copy of the log file's batches, leaving the original unchanged for sockets
-    /// that are still sending from it. The original stays under the name `kept_as`, if that is
-    /// given. Does nothing if the disk has no room.
+    /// Copies the log file's batches to a new file, and makes the segment use the copy. Sockets
+    /// that are still sending from the original file therefore see no change. If `kept_as` is
+    /// given, the original is kept under that name. Does nothing if the disk has no room.
     pub(crate) fn replace_by_copy(&mut self, dir: &D, kept_as: Option<&str>) -> io::Result<()> {
         let name = file_name(self.base, LOG);
         // Recovery removes leftover files with this suffix.

@@ -31,8 +31,8 @@ struct Inner {
     wall: Wall,
     /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
     confirmed: AtomicI64,
-    /// The limit on the time that is used to expire data, as a [`WallOrigin`] (a wall clock's
-    /// reading at monotonic time zero).
+    /// The upper limit of the wall time that is used to expire data. The value is a [`WallOrigin`]:
+    /// a wall clock's reading at monotonic time zero.
     expiry_limit: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]

@@ -154,9 +154,9 @@ impl<D: Dir> Log<D> {
         Ok(Some(read))
     }
 
-    /// Returns the number of bytes between the start of `found` and the log end. `finish_read` must
-    /// have just validated `found`. Unlike [`Self::bytes_after`], this does not assume that records
-    /// are equally large.
+    /// Returns the number of bytes between the start of `found` and the log end. Call this directly
+    /// after `finish_read` has validated `found`. Unlike [`Self::bytes_after`], this method does
+    /// not assume that all records have the same size.
     pub fn bytes_from(&self, found: &FoundRecords) -> u64 {
         // A read without a file position came from memory. Only the newest batches are in memory,
         // so the size of the read is close to the distance to the log end.

@@ -1,10 +1,11 @@
 //! Repairs a log from the other replicas of its partition.
 //!
-//! [`step`] blocks on the disk and awaits only the other replicas, which reply with [`answer`].
+//! [`step`] does blocking disk I/O, and awaits only its requests to the other replicas. Those
+//! replicas handle the requests with [`answer`].
 //!
-//! Invariant: a repair never moves the log's start or end. A damaged range is given up as lost only
-//! after every other replica has answered that it lacks the range, and no replica is still retrying
-//! a failed read of the range.
+//! Invariant: a repair never moves the log's start or end. A damaged range is declared lost only
+//! when two conditions hold: every other replica has reported that it lacks the range, and no
+//! replica is still retrying a failed read of the range.
 
 mod deletions;
 mod epochs;

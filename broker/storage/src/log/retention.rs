@@ -222,9 +222,10 @@ impl<D: Dir> Log<D> {
 
     /// Returns how many closed segments are past retention, and what they hold. Changes nothing.
     pub fn expired(&self, now: Now, high_watermark: Offset) -> Option<(usize, Deletion)> {
-        // A damaged segment's age is uncertain, so retention waits for the segment's repair. If the
-        // repair may take long, as on a full disk, the segment counts as no older than its last
-        // write instead.
+        // A damaged segment's age is uncertain, so retention normally waits for its repair.
+        // Retention does not wait if the repair may take long, for example on a full disk. It then
+        // assumes that the segment's newest record is at least as recent as the last write to the
+        // segment.
         let damaged_at = self.retention_limit().filter(|_| !self.is_disk_full());
         let newest = |segment: &Segment<D>| match segment.is_damaged() {
             true => segment.newest().max(Some(segment.written())),

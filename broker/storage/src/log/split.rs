@@ -1,10 +1,11 @@
-//! Splits closed segments, so that a full disk has room to compact them one at a time.
+//! Splits closed segments into smaller ones, so that compaction can rewrite them one at a time on a
+//! nearly full disk.
 //!
-//! A segment's tail is copied to a new segment and then cut off, which needs room for that tail
-//! only.
+//! A segment's last batches (its tail) are copied to a new segment, and then cut off the original.
+//! A split therefore needs free space only for one tail.
 //!
-//! Invariant: every batch is durable in at least one file throughout. After a crash, recovery moves
-//! the duplicate copy of a tail out of the log.
+//! Invariant: at every moment, each batch is durable in at least one file. After a crash, recovery
+//! moves the duplicate copy of a tail out of the log.
 
 use std::io;
 
@@ -21,7 +22,7 @@ use crate::segment::holes::Boundary;
 use crate::segment::scan::{Scan, Step};
 use crate::segment::{CLEANED, Segment, SegmentError};
 
-/// The splitting of one segment, from [`Log::plan_split`]. It runs without the log's lock.
+/// A job that splits one segment, created by [`Log::plan_split`]. It runs without the log's lock.
 #[derive(Debug)]
 pub struct Split<D: Dir> {
     dir: D,
@@ -120,8 +121,8 @@ impl<D: Dir> Split<D> {
 }
 
 impl<D: Dir> Log<D> {
-    /// Plans the splitting of the first closed and flushed segment that begins in `bases` and is
-    /// larger than `max_bytes`.
+    /// Finds the first closed and flushed segment that is larger than `max_bytes` and has its base
+    /// offset in `bases`. Returns a job that splits the segment.
     pub fn plan_split(&self, bases: std::ops::Range<Offset>, max_bytes: u64) -> Option<Split<D>> {
         if self.usable().is_err() || self.damaged_at().is_some() {
             return None;
@@ -143,9 +144,9 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Durably makes `tail` a segment, and cuts its batches off the segment that they were copied
-    /// from. Like a truncation, this syncs under the lock. Returns `false`, and discards the tail,
-    /// if the log has changed meanwhile.
+    /// Durably adds `tail` to the log as a new segment, and cuts the same batches off the original
+    /// segment. Like a truncation, this method syncs under the log's lock. If the log has changed
+    /// since the tail was copied, discards the tail and returns `false`.
     ///
     /// # Errors
     /// `Storage`.
@@ -169,8 +170,8 @@ impl<D: Dir> Log<D> {
         let head = self.segments.holding_mut(tail.source_base);
         shorten_indexes(head, Boundary::new(start, tail.position))?;
         let segment = swap_files(&self.dir, tail.segment, CLEANED, &[], None)?;
-        // Truncate in place. A full disk has no room for the copy of the file that normally
-        // protects fetch responses that are still being sent from it.
+        // Truncate in place. Normally the file is copied first, to protect fetch responses that are
+        // still being sent from it. A full disk has no room for that copy.
         head.protected = 0;
         let truncated = head.truncate(&self.dir, start);
         let closed = truncated.and_then(|()| Ok(head.close()?));

@@ -125,8 +125,8 @@ impl<D: Dir> Log<D> {
         Ok(salvage::salvage(&source, cause, &into, bounds))
     }
 
-    /// Like [`Self::salvage`], but copies aside only the batches in `offsets` that no idempotent
-    /// producer wrote. Returns no outcome if there is no such batch.
+    /// Like [`Self::salvage`], but saves only the batches in `offsets` that have no producer id.
+    /// Returns no outcome if every batch has a producer id.
     ///
     /// # Errors
     /// `Storage`.

@@ -1,12 +1,11 @@
-//! The batches whose responses a producer may still be waiting for from earlier leaders.
+//! Remembers the batches that a producer sent to earlier leaders, and may still retry.
 //!
 //! The Java client limits requests in flight per broker, not per partition. While the old leader's
-//! responses are delayed, the client sends any number of batches to the new leader, and retries the
-//! older batches only when their requests time out. By then the older batches are not among the
-//! last five that the log remembers for the producer.
+//! responses are delayed, the client sends any number of batches to the new leader. It retries the
+//! older batches only when their requests time out. By then, those batches have dropped out of the
+//! log's usual cache of five batches per producer.
 //!
-//! These batches are kept only in memory, so a state that is loaded from a snapshot begins without
-//! them.
+//! The older batches are remembered only in memory. Producer snapshots do not include them.
 
 use std::collections::VecDeque;
 
@@ -32,8 +31,9 @@ pub(super) struct InheritedBatches {
 }
 
 impl InheritedBatches {
-    /// Must be called before a batch of leader epoch `epoch` is added to `latest`, the producer's
-    /// cache of recent batches.
+    /// Remembers the batches in `latest` if the leader epoch has changed. `latest` is the
+    /// producer's cache of recent batches. Call this before adding a batch of leader epoch `epoch`
+    /// to that cache.
     #[cfg_attr(feature = "mutations", without(EarlierLeadersBatchesForgotten => ()))]
     pub(super) fn on_append(
         &mut self,
@@ -51,8 +51,10 @@ impl InheritedBatches {
         self.batches.drain(..excess);
     }
 
-    /// Returns the batches that `batch` may be a retry of. There are none if it comes after the
-    /// producer's `last` sequence, because a new batch reuses old sequences once they have wrapped.
+    /// Returns the remembered batches that `batch` could be a retry of.
+    ///
+    /// If the sequence of `batch` comes after the producer's `last` sequence, the batch is new and
+    /// the result is empty. Sequences wrap around, so a new batch could otherwise match an old one.
     pub(super) fn candidates(&self, batch: &BatchView<'_>, last: Sequence) -> &[ProducedBatch] {
         match is_after(batch.base_sequence(), last) {
             true => &[],

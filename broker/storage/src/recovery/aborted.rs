@@ -1,9 +1,10 @@
 //! Recovery of the aborted transaction index.
 //!
-//! The newest producer snapshot lists the index files and their checksums. A file that is missing,
-//! malformed, different or not listed is rebuilt from the batches.
+//! The newest producer snapshot lists the index files and their checksums. An index file is rebuilt
+//! from the log's batches if it is missing or malformed, has another checksum, or is not listed.
 //!
-//! Invariant: well-formed entries are replaced only from batches that are all valid.
+//! Invariant: well-formed index entries are replaced only if all batches used for the rebuild are
+//! valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -252,10 +253,12 @@ fn differing(files: &Files, snapshot: &Producers, first: Offset) -> Vec<Offset> 
     listed.filter(differs).map(|(_, base)| *base).collect()
 }
 
-/// Returns the transaction index files that the producer snapshot does not list, although they have
-/// a transaction marker that is in the `settled` range and older than the snapshot. Such files
-/// remain when a directory is copied over an older copy of itself, and they refer to markers that
-/// compaction has since removed.
+/// Returns the transaction index files that the producer snapshot should list, but does not. The
+/// snapshot should list a file if one of its markers is in the `settled` range and older than the
+/// snapshot.
+///
+/// Unlisted files are left over when a directory is copied over an older copy of itself. They refer
+/// to markers that compaction has since removed.
 fn unlisted(files: &Files, snapshot: &Producers, settled: Range<Offset>) -> Vec<Offset> {
     let is_covered = |entry: &EndedTransaction| {
         settled.contains(&entry.marker) && Some(entry.marker) < snapshot.snapshot_at

@@ -1,8 +1,9 @@
-//! Sets aside the segment files whose offsets an earlier segment holds too. Such files remain when
-//! a directory is copied over an older copy, in which compaction had not merged them yet.
+//! Moves superseded segment files out of the log. A file is superseded if compaction has merged its
+//! offsets into an earlier segment. Such files are left over when a directory is copied over an
+//! older copy of itself.
 //!
 //! Invariant: a file counts as superseded only if the earlier segment's valid batches cover all of
-//! the file's offsets, and end where a later segment begins.
+//! the file's offsets. Those batches must also end exactly where a later segment begins.
 
 use std::io;
 
@@ -43,8 +44,8 @@ impl<D: Dir> Recoverer<'_, D> {
     }
 }
 
-/// Returns how many of the `later` segments, given by their base offsets, hold only offsets that
-/// `segment` also covers.
+/// Returns how many of the following segments are entirely covered by the offsets of `segment`.
+/// `later` holds the base offsets of the following segments.
 fn count<D: Dir>(segment: &Segment<D>, later: &[Offset]) -> io::Result<usize> {
     // Nearly every segment ends where the next segment begins. Reading only the batch headers after
     // the last index entry is enough to confirm that.

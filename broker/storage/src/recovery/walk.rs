@@ -362,8 +362,9 @@ impl<D: Dir> Recoverer<'_, D> {
         )
     }
 
-    /// Removes the given segments from the log, newest first. Those that may have a valid batch are
-    /// renamed to `.damaged`, the rest are deleted. Returns whether any had a valid batch.
+    /// Removes the given segments from the log, newest first. A segment that may have a valid batch
+    /// is renamed to `.damaged`, and any other segment is deleted. Returns whether a valid batch
+    /// was found.
     fn quarantine_segments(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {

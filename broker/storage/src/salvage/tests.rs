@@ -180,9 +180,9 @@ fn what_was_acknowledged_alone_is_saved_without_idempotent_batches() {
     }
 }
 
-/// Records saved after `acks=1` writes can be fetched again from another replica, be committed, and
-/// then be truncated after an unclean election. They must then be saved again, with the idempotent
-/// batches.
+/// A replica may save its `acks=1` records, and then fetch the same records again from another
+/// replica. If an unclean election later truncates them, the replica must save them a second time,
+/// because the first copy omits the batches of idempotent producers.
 #[test]
 fn an_item_without_idempotent_batches_does_not_stand_in_for_a_whole_one() {
     let disk = SimDir::new(1);

@@ -62,7 +62,8 @@ pub struct FoundRecords {
     pub range: Option<FileRange>,
     /// The aborted transactions among the batches, for a `read_committed` read.
     pub aborted: Vec<EndedTransaction>,
-    /// The segment's base offset and the position at which the read began, if it used a file.
+    /// The segment's base offset, and the file position at which the read began. `None` if the read
+    /// did not use a file.
     pub(crate) location: Option<(Offset, u64)>,
 }
 

@@ -1,9 +1,9 @@
-//! Turns away a Kafka client that has connected to an HTTP listener, as `--bootstrap-controller`
-//! does.
+//! Rejects a Kafka client that has connected to an HTTP listener. This happens when a Kafka tool is
+//! run with `--bootstrap-controller`.
 //!
-//! The client would read the bytes `HTTP` of an error response as a message size of 1.2 GB, and run
-//! out of memory. So the client is told that no API is supported, and fails at once with a message
-//! that says so.
+//! An HTTP error response would not help: the client would read the bytes `HTTP` as a message size
+//! of 1.2 GB, and run out of memory. Instead, the server sends an ApiVersions response that lists
+//! no API. The client then fails at once with a clear message.
 
 use std::io;
 

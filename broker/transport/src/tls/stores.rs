@@ -31,8 +31,8 @@ pub struct Status {
     pub crl_expiry: Option<SystemTime>,
     /// The error from the last reload, if it failed. The previous files then stay in use.
     pub reload_error: Option<String>,
-    /// Whether clients must present a certificate, although none of the trusted certificates is a
-    /// certificate authority.
+    /// Whether the listener requires client certificates, but trusts no certificate authority that
+    /// could issue them.
     pub lacks_issuer: bool,
     /// A trusted certificate that has signed a peer's certificate, but is not a certificate
     /// authority.

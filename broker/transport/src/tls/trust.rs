@@ -33,8 +33,8 @@ pub(super) struct Trust {
     revocations: Revocations,
     /// Chains by their leaf, so that a returning peer costs no parsing and no path validation.
     accepted: Mutex<HashMap<Vec<u8>, Accepted>>,
-    /// The subject of the first trusted certificate that signed a peer's certificate without being
-    /// a certificate authority.
+    /// The subject of a trusted certificate that has signed a peer's certificate, but is not a
+    /// certificate authority. Only the first such subject is kept.
     pub(super) unusable_issuer: OnceLock<String>,
 }
 
@@ -218,8 +218,9 @@ impl Trust {
                 Ok(path) => return Ok(path),
                 // The error of an unrelated certificate with the issuer's name would mislead.
                 Err(error) if children.any(|child| child.is_issued_by(trusted)) => {
-                    // A trusted certificate that a peer has presented as its own is not meant to
-                    // issue certificates, so it is not reported as an unusable issuer.
+                    // Do not report the certificate as an unusable issuer if a peer uses it as its
+                    // own certificate. It was then trusted to identify that peer, not to issue
+                    // certificates.
                     if entry.anchor().is_none() && !self.accepted().contains_key(&*entry.der) {
                         self.unusable_issuer.get_or_init(|| trusted.subject());
                     }

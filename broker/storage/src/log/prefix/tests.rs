@@ -9,8 +9,8 @@ use crate::disk::sim_dir::{PassingError, SimDir};
 use crate::producer_state::ProducerStates;
 use crate::testing::committed;
 
-/// The offset at which the prepended batches end and the existing log begins. A transaction is open
-/// at this offset, and is aborted later.
+/// The offset at which the prepended batches end and the existing log begins. One transaction is
+/// still open at this offset, and is aborted later.
 const SPLIT: Offset = Offset(12);
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
 
@@ -27,7 +27,8 @@ fn open(disk: &SimDir) -> Log<SimDir> {
     Log::open(dir, config(), known, Now::default()).unwrap().0
 }
 
-/// Returns a log of plain and aborted batches in several epochs, and its producers at [`SPLIT`].
+/// Returns a log with plain and aborted batches in several leader epochs. Also returns the log's
+/// producer state at [`SPLIT`].
 fn original() -> (Log<SimDir>, ProducerStates) {
     let (mut log, mut producers, now) = (open(&SimDir::new(0)), None, Now::default());
     for step in 0..20 {
@@ -133,7 +134,8 @@ fn an_error_in_the_prefix_leaves_the_log_as_it_was_and_needs_no_hard_links() {
         let failure = log.prepend(prefix, Offset::ZERO).unwrap_err();
         disk.clear_faults();
         if log.failure().is_some() {
-            // Every file was moved, and the error is in the log's own leader epoch checkpoint.
+            // The log fails only if the error hit the write of its leader epoch checkpoint. By
+            // then, every segment file has been moved out of the `prefix` directory.
             let left = disk.subdirectory("prefix").list().unwrap();
             let is_segment = |name: &str| name.ends_with(".log");
             assert!(

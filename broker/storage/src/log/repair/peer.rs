@@ -74,7 +74,8 @@ enum Body {
 pub(super) struct Holdings {
     pub(super) offsets: Range<Offset>,
     pub(super) missing: Vec<Range<Offset>>,
-    /// The missing offsets that the replica may yet be able to read. Older releases send none.
+    /// The missing ranges whose failed reads the replica is still retrying. Older releases do not
+    /// send this field.
     #[serde(default)]
     retried: Vec<Range<Offset>>,
     /// The replica knows the outcome of every transaction below this offset.

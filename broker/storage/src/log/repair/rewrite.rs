@@ -144,8 +144,8 @@ pub(super) struct Rewrite<'a, R: Replica> {
     stale_snapshots: Offset,
     /// Whether the copy ends early. The rest of the last hole then becomes a segment of its own.
     is_full: bool,
-    /// If the repair gave up a damaged range as lost, the name of the file that keeps that range's
-    /// bytes.
+    /// The name of the file that keeps the bytes of a damaged range. Set only if the repair has
+    /// declared such a range lost.
     set_aside: Option<String>,
 }
 
@@ -259,8 +259,10 @@ impl<'a, R: Replica> Rewrite<'a, R> {
         Ok(lost)
     }
 
-    /// Returns the name under which the old file must be kept, if it has unreadable bytes that the
-    /// rewritten segment does not replace with batches. A copy of those bytes would hold only
+    /// Returns the name under which to keep the old segment file, or `None` if the file can go.
+    ///
+    /// The file is kept if it has unreadable bytes that the repair could not replace with batches.
+    /// Copying those bytes elsewhere would not save them, because a failed read returns only
     /// filler.
     #[cfg_attr(feature = "mutations", without(UnreadableFileIsDropped => None))]
     fn name_for_old_file(&self) -> Option<String> {

@@ -1,8 +1,8 @@
 //! Retries reading the holes (damaged ranges of a segment) that an I/O error may have caused,
 //! because such an error can be temporary.
 //!
-//! Invariant: bytes that no other replica has stay in their file for [`RETRY_TIME`]. If they are
-//! declared lost after that, the file is kept.
+//! Invariant: if no other replica has an unreadable range, the range stays in its segment for
+//! [`RETRY_TIME`]. If the range is then declared lost, the old segment file is still kept on disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,9 +51,9 @@ impl Retry {
         }
     }
 
-    /// Whether to stop retrying an unreadable range. Retries end after `RETRY_TIME`. They also end
-    /// if an operator reassigns the partition to the damaged replica alone, which is how the
-    /// operator accepts the loss.
+    /// Whether to stop retrying an unreadable range. Retries end after `RETRY_TIME`. They end
+    /// earlier if an operator accepts the loss, by reassigning the partition so that the damaged
+    /// replica is its only replica.
     #[cfg_attr(feature = "mutations", without(UnreadableIsGivenUpAtOnce => true))]
     fn ends(self, progress: Progress) -> bool {
         progress.now.since(self.since) >= RETRY_TIME
@@ -66,8 +66,8 @@ fn key(hole: &Hole) -> (Offset, Offset) {
 }
 
 impl<D: Dir> Log<D> {
-    /// Returns the damaged ranges of `segment` that end after the log start and may be due to a
-    /// failed read.
+    /// Returns the damaged ranges of `segment` that a failed read may have caused. Ranges below the
+    /// log start are left out.
     fn unreadable_holes(&self, segment: &Segment<D>) -> Vec<Hole> {
         let mut holes = segment.holes.clone();
         holes.retain(|hole| segment.log.has_failed_reads() && hole.end.offset > self.start.at);

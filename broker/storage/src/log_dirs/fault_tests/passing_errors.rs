@@ -17,7 +17,7 @@ use crate::{PassingError, ReadError};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// A number of consecutive failed attempts that exceeds the retries of a simulated disk.
+/// A simulated disk stops retrying an operation before this many attempts in a row have failed.
 const TOO_LONG: u64 = 60;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -148,9 +148,10 @@ impl Broker {
         Ok(log.checkpointed(point)?)
     }
 
-    /// Truncates the log to match a leader that has ten transactions. Truncating inside a damaged
-    /// range drops the whole range, and the leader then supplies the batches before the truncation
-    /// point.
+    /// Truncates the log to match a leader that has ten transactions.
+    ///
+    /// If the truncation point is inside a damaged range, the whole range is dropped. A repair then
+    /// copies the range's earlier batches back from the leader.
     fn truncate_to_leader(&self) -> Outcome {
         self.log.borrow_mut().truncate_to(Offset(20))?;
         if self.log.borrow().damaged_at().is_some() {
@@ -234,7 +235,7 @@ impl Broker {
     }
 }
 
-/// One run through a log's operations, and the records that the log has acknowledged so far.
+/// A scenario that runs a log through its disk operations, and tracks the acknowledged records.
 #[derive(Default)]
 struct Life {
     broker: Option<Broker>,
@@ -300,8 +301,8 @@ impl Life {
         self.start(disk)
     }
 
-    /// Checks that a consumer gets every acknowledged record, unless recovery at startup reported
-    /// the loss and kept the file.
+    /// Checks that a consumer gets every acknowledged record. If recovery reported a loss at
+    /// startup, a record may be in a `.damaged` file instead.
     fn check(&self, row: &str) {
         let broker = self.broker();
         for _ in 0..10 {
@@ -368,7 +369,7 @@ fn live_through(error: PassingError, failing: std::ops::Range<u64>) {
         assert!(may_fail, "{row} is not waited out: {failure}");
     }
     disk.clear_faults();
-    // If there is no broker, its start or its shutdown has failed and reported the error.
+    // `life.broker` is `None` if the injected error made the broker's startup or shutdown fail.
     if (life.broker.as_ref()).is_some_and(|broker| broker.dirs.failed().is_empty()) {
         life.check(&row);
         let written = life.write(20..21);
@@ -423,7 +424,8 @@ fn a_copy_does_not_wait_for_space() {
     assert_eq!(broker.visible(), committed);
 }
 
-/// Returns a broker whose first segment has just turned out to be unreadable, and its records.
+/// Returns a broker that has just failed to read its first segment, together with its disk and the
+/// offsets of its committed records.
 fn with_unreadable_segment(is_replicated: bool) -> (SimDir, Broker, Vec<i64>) {
     let disk = formatted();
     let broker = Broker::start(&disk).unwrap();
