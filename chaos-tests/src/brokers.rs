@@ -179,10 +179,11 @@ impl Brokers {
         self.create_topic(topic, partitions).await
     }
 
-    /// Makes a topic of one partition on these brokers, and waits until it is led.
+    /// Creates a topic with one partition on the brokers `replicas`, and waits until the partition
+    /// has a leader.
     ///
     /// # Errors
-    /// When it is refused.
+    /// If the cluster refuses to create the topic.
     pub async fn create_on(
         &self,
         name: &str,

@@ -29,7 +29,8 @@ pub struct LocalCluster {
 /// The administrator's client settings in [`LocalCluster::security_directory`].
 pub const ADMIN_FILE: &str = "admin.librdkafka.properties";
 
-/// The script's switches that [`LocalCluster`] otherwise lets it inherit.
+/// The environment variables that change the cluster script's behaviour. The script inherits them
+/// from the user's shell, unless the cluster is [isolated](LocalCluster::isolated).
 const INHERITED_SWITCHES: [&str; 6] = [
     "ANNOTATE",
     "ARCHIVE",
@@ -81,7 +82,7 @@ impl std::fmt::Display for Process {
 }
 
 impl Process {
-    /// Its node id, which is also the number of its host.
+    /// Returns the process's node id, which is also the number of its host.
     #[must_use]
     pub fn id(self) -> i32 {
         let (Self::Broker(id) | Self::Controller(id) | Self::Node(id)) = self;
@@ -171,8 +172,9 @@ impl LocalCluster {
         self
     }
 
-    /// The same, independent of the user's shell. The script ignores exported switches, and does
-    /// not receive Ctrl-C, because an interrupted script could leave a process without a pid file.
+    /// Isolates the cluster script from the user's shell. The script then ignores the options
+    /// exported in that shell. It also does not receive Ctrl-C, because an interrupted script could
+    /// leave a process without a pid file.
     #[must_use]
     pub fn isolated(mut self) -> Self {
         self.is_isolated = true;
@@ -191,11 +193,12 @@ impl LocalCluster {
         self.delete_on_drop = false;
     }
 
-    /// The folder of the programs under test: `HARNESS_BIN_DIR`, or else that of the running
-    /// program, where cargo also puts the brokers and the controllers (one up for tests).
+    /// Returns the directory of the server binaries under test. This is `HARNESS_BIN_DIR` if that
+    /// variable is set. Otherwise it is cargo's output directory, found from the path of the
+    /// running program.
     ///
     /// # Errors
-    /// When that folder cannot be found.
+    /// If the directory cannot be found.
     pub fn built_binaries() -> Result<PathBuf> {
         if let Some(chosen) = std::env::var_os("HARNESS_BIN_DIR").filter(|path| !path.is_empty()) {
             let chosen = PathBuf::from(chosen);
@@ -357,10 +360,11 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Gives a stopped broker an empty disk. The script would remove an added broker altogether.
+    /// Gives a stopped broker an empty disk. The cluster script's `wipe` command is not used,
+    /// because it completely removes a broker that was added later.
     ///
     /// # Errors
-    /// If it still runs, or cannot be formatted.
+    /// If the broker is still running, or cannot be formatted.
     pub fn wipe_broker(&self, id: i32) -> Result<()> {
         if self.is_running(Process::Broker(id)) {
             bail!("broker {id} still runs");

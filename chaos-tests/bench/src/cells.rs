@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use kuorum_chaos_tests::cluster::LocalCluster;
 
 /// Returns the command that runs the benchmark configurations named in `cells`. The command
-/// measures only Kuorum unless the caller adds `--clusters`, and keeps its clusters in the
-/// directory that contains the file `results`.
+/// measures only Kuorum unless the caller adds `--clusters`. It writes to the file `results`, and
+/// keeps the clusters' data in the same directory.
 pub fn command(cells: &str, results: &Path, port_base: u16) -> Result<Command> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peer/comparison.py");
     let mut command = Command::new(script);

@@ -81,7 +81,8 @@ pub async fn run(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Creates a topic with enough records to show whether a restarted broker reads them again.
+/// Creates a topic and fills it with records. There are enough records that a broker would restart
+/// noticeably slower if it reread them.
 async fn fill(cluster: &LocalCluster, admin: &Admin, topic: &str, durability: &str) -> Result<()> {
     let configs = [
         ("acks.durability", durability),

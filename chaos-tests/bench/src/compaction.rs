@@ -133,8 +133,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         &format!("at most twice {quiet_p50:.1} ms, without compaction"),
         busy_p50 <= 2.0 * quiet_p50,
     );
-    // The log cleaner runs for at least 40 % of each second even when throttled, so throttling it
-    // cannot improve the 99th percentile.
+    // The 99th percentile has no pass limit. Even a throttled log cleaner runs for at least 40 % of
+    // each second, so far more than 1 % of the writes compete with it.
     let [quiet_p99, busy_p99] = millis(99);
     table.row(
         "… 99 %",

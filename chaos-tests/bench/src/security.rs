@@ -20,8 +20,8 @@ use crate::measure::{Table, median};
 
 const CELLS: &str = "write-1k,client-tls-write-1k,secured-write-1k,read,secured-read";
 const MB_PER_MIB: f64 = 1.048_576;
-/// The typical speed at which `--mebibytes` is converted into a trial's duration, because trials
-/// run for a fixed time.
+/// The typical throughput. Trials run for a fixed time, so this rate converts `--mebibytes` into a
+/// trial's duration.
 const MIB_PER_SECOND: f64 = 100.0;
 const ACLS: usize = 100_000;
 const CONNECTIONS: usize = 1_000;

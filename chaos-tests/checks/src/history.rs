@@ -152,7 +152,7 @@ pub enum Event {
         #[serde(flatten)]
         step: ShareStep,
     },
-    /// A stock client told a member of a consumer group that its partitions changed.
+    /// A third-party client reported that the partitions of a consumer group member have changed.
     Rebalanced {
         group: Arc<str>,
         member: Arc<str>,
@@ -193,8 +193,8 @@ pub enum ShareStep {
         worker: Arc<str>,
         key: String,
         offset: i64,
-        /// The previous poll returned this record too, and the client may have fetched both copies
-        /// before it acknowledged the first copy.
+        /// Whether the previous poll returned this record too. If so, the client may have fetched
+        /// this copy before it acknowledged the previous copy.
         #[serde(default)]
         prefetched: bool,
     },

@@ -22,8 +22,8 @@ pub enum Mutation {
     AckOutlivesEpoch,
     /// Who believes that it leads says at once that a sequence does not fit.
     GapsUnconfirmed,
-    /// The batches that follow a batch with a retriable error reach the log before that batch's
-    /// retry.
+    /// After a batch fails with a retriable error, the producer's later batches are appended before
+    /// the failed batch is retried.
     RefusedBatchesAreOvertaken,
     /// A new leader reports a sequence gap before the producer has retried the batches that the old
     /// leader dropped.
@@ -31,8 +31,8 @@ pub enum Mutation {
     /// Only a producer's last five batches are recognized as duplicates, although the producer may
     /// also retry older batches that it sent to an earlier leader.
     EarlierLeadersBatchesForgotten,
-    /// A write fails with an error that aborts its transaction, if a transaction marker or an
-    /// election interrupted the write's verification with the coordinator.
+    /// If a transaction marker or an election interrupts the verification of a transactional write,
+    /// the write fails with an error that aborts the transaction.
     InterruptedVerificationAborts,
     /// Adding a partition to a transaction aborts the transaction if the coordinator does not know
     /// the partition yet.
@@ -100,9 +100,10 @@ pub enum Mutation {
     /// During a planned change of leader, the old leader stops delaying `acks=1` writes before it
     /// has applied the election to its metadata.
     HoldEndsBeforeMetadata,
-    /// A damaged, full or unreachable leader hands nothing over.
+    /// A leader keeps its leadership although its log is damaged, its disk is full or it is
+    /// unreachable.
     ImpairedKeepsLeading,
-    /// A leader that no follower keeps up with shrinks the ISR to itself.
+    /// A leader shrinks the ISR to itself when none of its followers keeps up.
     StalledLeaderShrinks,
     /// A follower that receives no records joins the ISR, merely because the high watermark is not
     /// advancing.
@@ -112,7 +113,7 @@ pub enum Mutation {
     /// A leader gives up leadership although its followers lag only because their network links are
     /// saturated.
     SaturationDeposes,
-    /// A hung disk is taken offline although no other replica's disk syncs in time either.
+    /// A hung disk is taken offline even when the disks of all other replicas are slow too.
     HungDiskAlwaysYields,
     /// A follower keeps its place in the ISR while its disk is hung but still online.
     HungFollowerStays,
@@ -123,19 +124,21 @@ pub enum Mutation {
     BadBlockFailsDirectory,
     /// A disk operation that fails for lack of file descriptors, memory or space is not retried.
     ShortageFailsDirectory,
-    /// When the disk is full, a replica that is still being copied waits and keeps its space,
-    /// although the copy could be abandoned.
+    /// On a full disk, an optional file copy waits for free space instead of being abandoned. Its
+    /// partial output keeps using space meanwhile.
     CopiesWaitForSpace,
     /// A replica discards the only copy of a range of records after a single failed read.
     UnreadableIsGivenUpAtOnce,
     /// When a segment's unreadable range is discarded, the original segment file is not kept.
     UnreadableFileIsDropped,
-    /// The filler that stands in for an unreadable block's data is written over that block.
+    /// A failed read returns filler bytes, and those bytes are then written over the unreadable
+    /// block.
     FailedReadsAreWrittenBack,
     /// A log directory goes offline when restored records, downloaded from the archive, cannot be
     /// moved into their log.
     RefillFailsLog,
-    /// Each refill (a download of restored records) starts as if the other refills needed no space.
+    /// A download of restored records from the archive starts without checking that the disk has
+    /// room for it and for the other downloads.
     RefillsFillDisk,
     /// A follower keeps fetching past offsets at which its leader has already removed tombstones
     /// and transaction markers.
@@ -180,7 +183,7 @@ pub enum Mutation {
     DelayedHeartbeatUnfences,
     /// A new controller ignores what it heard from the brokers as a standby.
     NewControllerWaitsLong,
-    /// After a controller has stalled, it gives brokers only the remainder of their sessions to
+    /// After a stall, a controller does not give the brokers a new full session timeout in which to
     /// send a heartbeat.
     StallGrantsNoSession,
     /// The Metadata response lists no broker while all brokers are fenced.
@@ -188,11 +191,12 @@ pub enum Mutation {
     /// The Metadata response reports no leader for a partition whose leader has just become
     /// unreachable.
     MetadataHidesLostLeader,
-    /// A producer that waits for a group coordinator is disconnected only once to make it look the
-    /// coordinator up, and not again after it reconnects.
+    /// A producer that is waiting for a group coordinator is disconnected, so that it looks up the
+    /// coordinator again. This happens only once, even if the producer is still waiting after it
+    /// has reconnected.
     OffsetSendersAreWokenOnce,
-    /// When a KIP-848 member's heartbeat omits a partition from those it owns, the coordinator
-    /// treats the partition as revoked, even if the member is about to take it.
+    /// The coordinator treats a partition as revoked whenever a KIP-848 member's heartbeat does not
+    /// list it as owned, even if the member is about to take that partition.
     StaleReportsRevoke,
     /// Votes and appends time out before a slow disk can complete them.
     RaftRequestsTimeOutEarly,
@@ -220,7 +224,8 @@ pub enum Mutation {
     /// A replaced leader truncates the records that it acknowledged with `acks=1`, without saving a
     /// copy for the operator to replay.
     AcknowledgedAloneNotSalvaged,
-    /// A replica that leaves with a move is deleted, whatever it alone may have.
+    /// A reassignment deletes a replica without saving the records that may exist only on that
+    /// replica.
     DeletedWithoutSalvage,
     /// A broker deletes every log that the metadata does not mention.
     UnknownLogsDeleted,
@@ -239,13 +244,14 @@ pub enum Mutation {
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
     /// (before KIP-858).
     WipedCountsAsIntact,
-    /// A partition's only replica is reassigned to an empty log directory on which its broker
-    /// started by mistake.
+    /// When a broker starts on an empty log directory by mistake, its single-replica partitions
+    /// restart empty in that directory, instead of waiting for the original directory.
     AbsentDirectoryIsForgotten,
     /// A partition's only replica becomes leader whenever its missing log directory returns, even
     /// if the log there may have lost records.
     AnyReturnedDirectoryLeads,
-    /// A cut that takes no record leaves the epochs that begin where it cuts (KAFKA-10706).
+    /// A truncation that removes no record keeps the leader epochs that begin at the truncation
+    /// offset (KAFKA-10706).
     EmptyEpochsStay,
     /// A broker that finds a log damaged when it opens it keeps that to itself.
     DamageGoesUntold,
@@ -345,7 +351,8 @@ pub enum Mutation {
     LateEndsCount,
     /// A batch is acknowledged as a duplicate of an earlier batch whose transaction has ended.
     DuplicatesOutliveTransaction,
-    /// What a transaction commits for a group counts at once, whatever becomes of the transaction.
+    /// A group's offsets that are sent in a transaction take effect at once, even if the
+    /// transaction later aborts.
     StagedOffsetsCount,
     /// Who takes a partition over does not wait for transactions that may still commit offsets of
     /// it (before KIP-447).
@@ -436,7 +443,8 @@ pub enum Mutation {
     ShareRemovalFreesKey,
     /// Retention runs before the leader knows which records must still be dead-lettered.
     ShareRetentionIgnoresStoredState,
-    /// A share-partition reads on, however many records are unfinished.
+    /// A share-partition keeps reading new records, with no limit on the number of unfinished
+    /// records.
     ShareWindowUnbounded,
     /// A share-partition with nothing to deliver reads its unfinished records again (pulsar#21656).
     ShareRereadsWhileWaiting,

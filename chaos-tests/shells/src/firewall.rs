@@ -76,8 +76,8 @@ impl Firewall {
         self.0.lock().limited = server;
     }
 
-    /// Limits the responses on each link from a sender to a receiver. A link's connections share
-    /// its bandwidth equally. Replaces all earlier limits.
+    /// Limits the bandwidth of responses on `links`, each given as a sending and a receiving host.
+    /// A link's connections share its bandwidth equally. Replaces all earlier limits.
     pub(crate) fn limit_bandwidth(&self, links: Vec<(String, String)>, bytes_per_second: u64) {
         let idle = || LimitedLink {
             bytes_per_second,

@@ -1,8 +1,9 @@
-//! Clocks that jump while brokers restart and controllers are away.
+//! Simulates clocks that jump while brokers restart and controllers are down. There are two checks:
 //!
-//! - `nothing-expires-early`: clocks that are wrong for less than six hours never make a broker
-//!   expire data by a later time than the true one.
-//! - `expiry-catches-up`: once all clocks agree for good, every broker follows them in time.
+//! - `nothing-expires-early`: a broker never expires data early because of clocks that are wrong
+//!   for less than six hours.
+//! - `expiry-catches-up`: once all clocks agree permanently, every broker soon uses their time to
+//!   expire data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +74,7 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        // The controllers share the brokers' machines, or have their own.
+        // The controllers run either on the brokers' machines or on separate machines.
         let (first, count) = (BROKERS * random.below(2), 1 + 2 * random.below(2));
         Self {
             random,
@@ -89,8 +90,8 @@ impl World {
 
     fn play(&mut self) -> Result<(), Violation> {
         for _ in 0..EPISODES {
-            // Correct the clocks, and wait until no broker still expires data by a wrong time from
-            // the previous loop iteration.
+            // Correct the clocks. Then wait until every broker has dropped any wrong time that it
+            // adopted in the previous iteration.
             self.settle(0)?;
             for _ in 0..self.random.below(ROUNDS_OF_DELAY) {
                 if self.random.below(4) == 0 {
@@ -110,8 +111,8 @@ impl World {
     fn settle(&mut self, ahead_ms: i64) -> Result<(), Violation> {
         self.machines.fill(ahead_ms);
         self.note(&format!("all clocks are {ahead_ms} ms ahead"));
-        // Allow twice `JUMP_DELAY`, the time a broker waits before it trusts a clock jump: once for
-        // an earlier jump, and once for this one.
+        // A broker waits for `JUMP_DELAY` before it trusts a clock jump. Allow twice that time,
+        // because the broker may still be waiting out an earlier jump.
         for _ in 0..=2 * ROUNDS_OF_DELAY + 1 {
             self.round(false);
             self.check("nothing-expires-early", |ahead| ahead <= ahead_ms)?;
@@ -197,8 +198,8 @@ impl World {
 }
 
 impl Process {
-    /// Returns what a wall clock that is `ahead_ms` ahead of the true time showed when this process
-    /// started.
+    /// Returns the wall time at which this process started, as shown by a clock that is `ahead_ms`
+    /// ahead of the true time.
     fn origin(&self, ahead_ms: i64) -> WallOrigin {
         WallOrigin(self.started.as_millis() as i64 + ahead_ms)
     }

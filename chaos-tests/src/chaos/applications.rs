@@ -33,8 +33,8 @@ pub const CLIENTS: &[&str] = &[
     stock::FRANZ_GO_SHARE,
 ];
 
-/// The topic that idempotent producers write, and that the bookkeepers (read-process-write loops)
-/// and the KIP-848 consumer group read.
+/// The topic to which the idempotent producers write. The bookkeepers (read-process-write loops)
+/// and the KIP-848 consumer group read it.
 const ORDERS: &str = "orders";
 /// The tiered topic. The producers of `ORDERS` write it too, and the classic consumer group reads
 /// it.
@@ -124,8 +124,8 @@ impl Applications {
         Ok(progress)
     }
 
-    /// Describes the failed writes so far, and the transactions that an error aborted. A later call
-    /// returns the same list, with any new failures at its end.
+    /// Returns a description of each failed write so far, and of each transaction that an error
+    /// aborted. The list only grows: a later call returns new failures at its end.
     #[must_use]
     pub fn forced_aborts(&self) -> Vec<String> {
         self.history.look(|entries| {

@@ -1,8 +1,8 @@
-//! Runs the share-group worker that `docs/ordering.md` shows, its Java equivalent, and the database
-//! in which both workers book records.
+//! Runs the share-group worker from `docs/ordering.md`, a Java equivalent, and a mock database in
+//! which both workers store the records.
 //!
 //! As `docs/queues.md` advises, the database ignores a record unless its offset is above the last
-//! offset booked for its key. The database can also make the workers' record handlers crash, hang
+//! offset stored for its key. The database can also make the workers' record handlers crash, hang
 //! or wait.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ const PAGE: &str = include_str!("../../../docs/ordering.md");
 /// A record with this amount crashes every worker that handles it.
 pub(super) const POISON: i64 = -1;
 
-/// What the database has booked, and how it behaves.
+/// The records that the mock database has stored, and the faults that it simulates.
 #[derive(Debug, Default)]
 pub(super) struct Books {
     /// For each key, the offset and amount of each record that the database accepted, in order of

@@ -1,10 +1,10 @@
 //! Injects faults into processes, hosts, disks and clocks. The history records when each fault
 //! begins and ends.
 //!
-//! Processes are controlled through the cluster script, and hosts through [`Network`]. Disk and
-//! clock faults are written to control files, except that a full disk is really filled. Only the
-//! chaos build (the servers compiled with test features) reads the control files, so requesting a
-//! disk or clock fault from another build is an error.
+//! The cluster script controls the processes, and [`Network`] controls the hosts. A full disk is
+//! made by really filling the disk. Clock faults and other disk faults are requested through
+//! control files. Only the chaos build (the servers compiled with test features) reads those files,
+//! so requesting such a fault from another build is an error.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -542,8 +542,8 @@ fn forget_unsynced(_: &Path, _: u64) -> Result<PowerCut> {
 mod tests {
     use super::*;
 
-    /// Returns the fault injector of a cluster in which only the processes in `writers` appear to
-    /// be built with the test features.
+    /// Returns a fault injector for a fake cluster. Only the processes in `writers` appear to be
+    /// built with the test features.
     fn faults_with(directory: &Path, writers: &[Process]) -> Faults {
         let cluster = LocalCluster::at(directory, 1, directory);
         for process in every_process() {
@@ -556,8 +556,8 @@ mod tests {
         Faults::new(cluster, None, History::default())
     }
 
-    /// Without the refusal, a simulated power cut on release binaries would report success but undo
-    /// no write.
+    /// Release binaries cannot simulate faults. If the fault injector did not refuse them, a
+    /// simulated power cut would report success without undoing any write.
     #[test]
     fn simulated_faults_are_refused_unless_every_node_has_the_test_features() {
         let broker = Process::Broker(1);

@@ -54,7 +54,7 @@ pub struct Options {
     pub hosts: bool,
     /// Whether the cluster starts with TLS, logins and ACLs.
     pub secure: bool,
-    /// How long the soak goes on starting rounds; zero for other scenarios.
+    /// How long the soak test keeps starting new rounds. Other scenarios set this to zero.
     pub soak_time: Duration,
 }
 
@@ -161,8 +161,8 @@ impl Lab {
         Self::on(cluster, network, scenario, options)
     }
 
-    /// Takes over a cluster that the caller has brought up. `network` is given if its nodes are
-    /// hosts of their own.
+    /// Creates a lab for a cluster that the caller has already started. Pass `network` if each node
+    /// has its own host.
     ///
     /// # Errors
     /// If the cluster's addresses or credentials cannot be read.
@@ -200,14 +200,17 @@ impl Lab {
         })
     }
 
-    /// Adds a fourth broker, which [`Self::whole`] then expects too, and waits until it is active.
+    /// Adds a fourth broker, and waits until it is active. From then on, [`Self::whole`] waits for
+    /// this broker too.
     ///
     /// # Errors
-    /// If it does not come up.
+    /// If the broker does not start.
     pub async fn add_broker(&self) -> Result<()> {
         let (cluster, broker) = (&self.faults.cluster, Process::Broker(4));
         tokio::task::block_in_place(|| {
-            // The script refuses an existing directory, so disk faults need a second start.
+            // Disk faults need a `chaos` directory in the broker's home at startup. The cluster
+            // script refuses to add a broker whose home already exists, so add the broker first,
+            // and then restart it with the directory.
             cluster.add_broker(broker.id())?;
             cluster.stop(broker)?;
             std::fs::create_dir(cluster.homes(broker)[0].join("chaos"))?;
@@ -340,8 +343,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Has the replicas of an existing topic compared at the end, but leaves reading it to the
-    /// caller. It may grow to `partitions`.
+    /// Registers an existing topic, so that its replicas are compared at the end of the run. The
+    /// caller must read the topic's records itself. The topic may grow to `partitions` partitions.
     pub fn compare_replicas(&self, name: &str, partitions: i32) {
         lock(&self.topics).push((name.to_owned(), partitions));
         lock(&self.accounts).push(name.to_owned());
@@ -373,7 +376,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Makes an unwatched topic of one partition, whose replicas are brokers 1, 2 and 3.
+    /// Creates a topic with one partition on brokers 1, 2 and 3, and waits until broker 1 leads it.
+    /// No reader or watcher is started for the topic.
     ///
     /// # Errors
     /// If the topic is refused, or broker 1 does not become its leader.
@@ -642,7 +646,8 @@ impl Lab {
             allowed: &allowed,
             repeating: &repeating,
         });
-        // Other builds report no digests, so this property would hold without having been checked.
+        // Only the chaos build reports metadata digests. On any other build this check would pass
+        // without comparing anything, so drop its verdict.
         if !self.faults.is_chaos_build() {
             verdicts.retain(|verdict| verdict.name != "metadata-digests");
         }

@@ -112,7 +112,7 @@ impl Network {
         Ok(())
     }
 
-    /// Ends [`Self::limit_bandwidth`].
+    /// Removes the limit that [`Self::limit_bandwidth`] set on `host`.
     ///
     /// # Errors
     /// If `tc` fails.

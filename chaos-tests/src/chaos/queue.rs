@@ -42,9 +42,11 @@ pub(super) async fn is_drained(lab: &Lab) -> Result<bool> {
     Ok(drained.count() == PARTITIONS as usize)
 }
 
-/// Records the dead letters in the run's history. The dead-letter topic is first read into a
-/// separate history, because the checkers of ordinary topics expect a producer for each record, and
-/// no duplicates.
+/// Records the dead letters in the run's history, as share group events.
+///
+/// The dead-letter topic is read into a temporary history first. In the run's history, the reads
+/// would fail the checkers of ordinary topics, which expect a producer for each record and no
+/// duplicates.
 pub(super) async fn note_letters(lab: &Lab) -> Result<()> {
     let letters = History::default();
     workload::read_all(lab.bootstrap(), "letters", LETTERS, 1, &letters).await?;

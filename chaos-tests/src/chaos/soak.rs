@@ -124,14 +124,15 @@ async fn run(lab: &Lab, mut schedule: Schedule) -> Result<()> {
     // Finish even after a failed round, because the checkers need the outcomes of the last writes
     // and the final read of each topic.
     violations.extend(soak.finish().await.err().map(|error| format!("{error:#}")));
-    // Every outage is shorter than the delivery timeout, so no write may fail. The progress check
-    // would miss a producer that is stuck on only one partition.
+    // Every outage is shorter than the delivery timeout, so no write may fail. This check catches a
+    // producer that is stuck on a single partition, which the progress check misses.
     let failed_writes = lab.ensure_no_failed_write().err();
     violations.extend(failed_writes.map(|error| error.to_string()));
     if violations.is_empty() {
         return Ok(());
     }
-    // The caller runs `lab.finish` only after a successful scenario, so run it here before failing.
+    // The caller runs `lab.finish` only if the scenario succeeds. This run is about to fail, so
+    // call `lab.finish` here.
     violations.extend(lab.finish().await.err().map(|error| format!("{error:#}")));
     bail!(violations.join("\n      "))
 }

@@ -18,7 +18,7 @@ use kuorum_protocol::record::batch::batches;
 use kuorum_storage::checkpoint::{HIGH_WATERMARKS, offsets_from_text};
 
 const EVERY: Duration = Duration::from_millis(50);
-/// A run may add a fourth broker.
+/// The highest broker id. A cluster starts with three brokers, and a run may add a fourth.
 const MAX_BROKER: i32 = 4;
 
 /// Looks at a topic's partitions until it is told to stop.
@@ -154,8 +154,9 @@ pub fn read_logs(cluster: &LocalCluster, history: &History, wall: f64) -> Result
         if !home.exists() {
             continue;
         }
-        // A new topic of a deleted one's name counts its epochs from zero again, so the leaders of
-        // the two must not be compared.
+        // If a topic is deleted and created again under the same name, its leader epochs restart at
+        // zero. Skip the deleted topic's leader changes, so that they are not compared with the new
+        // topic's.
         let lines = log_lines(&home)?;
         let mut deleted_later = HashSet::new();
         for line in lines.iter().rev() {
@@ -233,7 +234,8 @@ pub fn read_replicas(
                 .find(|(name, index, _)| name == topic && *index == partition);
             let high_watermark = known.map_or(0, |(_, _, offset)| offset.0);
             let batches = batches_in(&folder)?;
-            // Tiering can leave only an empty segment, at the end of the log.
+            // Skip a replica whose records have all moved to tiered storage. Its only local segment
+            // is then an empty one that starts at the high watermark.
             let last_segment = folder.join(format!("{high_watermark:020}.log"));
             if high_watermark > 0 && batches.is_empty() && last_segment.exists() {
                 continue;

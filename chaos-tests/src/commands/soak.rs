@@ -1,4 +1,4 @@
-//! `make soak`: one long scenario, with the same report as those of `make chaos`.
+//! `make soak`: runs one long scenario, and writes a report in the same format as `make chaos`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +19,8 @@ const PORT_BASE: u16 = 29_092;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// How long new rounds of faults begin. With 0, the applications only start and are checked.
+    /// For how many minutes to start new rounds of faults. With 0, the applications are only
+    /// started and checked.
     #[arg(long, env = "MINUTES", default_value_t = 10)]
     minutes: u16,
     /// Selects the faults and operations.
@@ -31,7 +32,7 @@ pub struct Arguments {
     /// Leaves out the simulated power cuts, the only fault that needs the chaos build.
     #[arg(long)]
     no_power_cuts: bool,
-    /// The directory for the report and the history, and after a failure for the logs.
+    /// The directory for the report and the history. After a failure, the logs are saved there too.
     #[arg(long, default_value = ".chaos-report")]
     report: PathBuf,
     /// The directory for the cluster's data.

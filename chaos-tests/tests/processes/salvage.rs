@@ -239,7 +239,8 @@ async fn what_an_unclean_election_cut_off_comes_back_once() {
     let after = counts(&bootstrap, TOPIC, 0..2_100).await;
     assert!(after.values().all(|count| *count == 1), "{after:?}");
 
-    // A broker refuses a batch that is larger than a segment.
+    // A broker refuses a batch that is larger than a segment, so the replay into this topic must
+    // use small batches.
     let configs = [("segment.bytes", "2000")];
     let created = admin.create_topic("small-segments", 1, &configs).await;
     created.expect("a topic");

@@ -1,6 +1,6 @@
-//! Runs one workload on our client, in a process of its own so that CPU time and memory are the
-//! client's. `peer/load.c` has the same workloads. Both programs print seconds, CPU seconds and
-//! peak KiB.
+//! Runs one workload on Kuorum's Rust client. The workload runs in a separate process, so that only
+//! the client's CPU time and memory are measured. `peer/load.c` runs the same workloads on
+//! librdkafka. Both programs print elapsed seconds, CPU seconds and peak memory in KiB.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

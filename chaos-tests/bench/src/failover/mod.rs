@@ -371,8 +371,8 @@ fn moments(lab: &Lab, leader: i32, wall: f64) -> Result<[f64; 3]> {
     let fenced = said(lab, Process::Controller, wall, "broker fenced", |line| {
         line.number("broker") == Some(leader)
     })?;
-    // The controller's log omits a warning that repeats an earlier warning, as when a broker is
-    // frozen twice. So fall back to the line that records the fencing.
+    // The controller suppresses repeated warnings, so "broker fenced" may be missing if the same
+    // broker is frozen twice. Fall back to the log line for the broker's metadata change.
     let committed = said(lab, Process::Controller, wall, "broker changed", |line| {
         line.number("broker") == Some(leader) && line.text("fenced") == Some("Some(true)")
     })?;

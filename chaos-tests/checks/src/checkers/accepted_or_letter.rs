@@ -1,5 +1,5 @@
-//! Checks that a share group drops no record. The check covers every topic from which the group has
-//! delivered a record.
+//! Checks that a share group drops no record. A topic is checked if the group has delivered at
+//! least one of its records.
 
 use std::collections::HashSet;
 

@@ -1,5 +1,5 @@
-//! A `read_committed` consumer that follows a topic through faults receives exactly the records of
-//! the final read, up to the point that the consumer reaches.
+//! Checks the `read_committed` consumers that read a topic while faults are injected. As far as
+//! such a consumer gets, it must receive the same records as the final read of the topic.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,6 +1,6 @@
-//! Within a partition, transactions keep the order of their source. A producer's transfers are in
-//! the order of their ids, and a read-process-write loop's output is in the order of its input
-//! partition.
+//! Checks that transactional records are in the right order within each partition. A producer's
+//! transfers must be in the order of their ids. The output of a read-process-write loop must be in
+//! the order of its input partition.
 
 use std::collections::HashMap;
 

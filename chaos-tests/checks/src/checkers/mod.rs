@@ -120,7 +120,8 @@ impl Run<'_> {
         topics.collect()
     }
 
-    /// The output topics of read-process-write loops whose committed offsets are recorded.
+    /// Returns the output topics of the read-process-write loops. A loop is included only if the
+    /// history has its committed offsets.
     pub(crate) fn processed_topics(&self) -> HashSet<&str> {
         self.accounts()
             .filter(|(_, happened)| matches!(happened, Booking::Consumed { .. }))
@@ -236,9 +237,9 @@ pub(crate) struct Wrote<'a> {
     pub partition: i32,
     pub id: u64,
     pub outcome: Outcome,
-    /// −1 if the record was not acknowledged, or was acknowledged without an offset. The latter
-    /// happens because librdkafka takes the success of a later batch as the acknowledgement of an
-    /// earlier batch.
+    /// The record's offset, or −1 if the record was not acknowledged. An acknowledged record can
+    /// have −1 too: when a later batch succeeds, librdkafka reports the earlier batches as
+    /// delivered without knowing their offsets.
     pub offset: i64,
     pub error: Option<&'a str>,
 }

@@ -1,6 +1,6 @@
-//! A member is assigned a partition only after its previous owner has given it up. An owner that
-//! has lost its session cannot know in time, so an overlap is allowed if that owner's client
-//! reports the partition as lost.
+//! Checks that a partition is assigned to a group member only after the previous owner has released
+//! the partition. A member that has lost its session finds out too late to release anything. Two
+//! owners may therefore overlap if the previous owner later reports the partition as lost.
 
 use std::collections::BTreeMap;
 

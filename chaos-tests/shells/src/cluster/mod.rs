@@ -35,8 +35,8 @@ use crate::firewall::Firewall;
 use crate::network::SimNetwork;
 use crate::replicas::Brokers;
 
-/// The host on which [`Simulation::run`] runs a story (a test's script), with the story's
-/// applications and operator.
+/// The host on which [`Simulation::run`] runs the test script, including the script's applications
+/// and its operator actions.
 pub(crate) const CLIENT_HOST: &str = "client";
 /// How long a graceful shutdown may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -56,8 +56,8 @@ pub(crate) struct Setup {
     pub(crate) max_latency: Duration,
     /// Whether the hosts run in a random order in each step.
     pub(crate) is_shuffled: bool,
-    /// Whether links are cut with [`Simulation::break_link`]. A refused connection then looks like a
-    /// timeout.
+    /// Whether the test cuts links with [`Simulation::break_link`]. If so, the simulated network
+    /// reports every refused connection as a timeout.
     pub(crate) has_partitions: bool,
     /// How far the wall clocks are ahead of the simulation's time.
     pub(crate) wall_offset: Duration,
@@ -221,8 +221,8 @@ impl Cluster {
     }
 }
 
-/// Repeats `attempt` until it succeeds, and returns its last error after `timeout`. The pauses
-/// grow, so that a long wait stays cheap.
+/// Repeats `attempt` until it succeeds. Returns the last error if `timeout` passes first. The
+/// pauses between attempts grow, so that a long wait costs little CPU time.
 pub(crate) async fn eventually<T>(
     timeout: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T>,

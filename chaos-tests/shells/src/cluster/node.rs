@@ -49,7 +49,7 @@ pub(crate) struct Node {
     pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
     /// Called on the node's runtime whenever its process has started.
     pub(crate) on_start: Option<StartHook>,
-    /// Whether this node is a controller of a quorum that was lost, and so should no longer run.
+    /// Whether this controller is no longer part of the quorum, and so is not expected to run.
     pub(crate) is_retired: bool,
     /// Whether the service manager keeps the process running.
     pub(super) is_enabled: bool,
@@ -62,13 +62,14 @@ pub(crate) struct Node {
     pub(crate) stop: CancellationToken,
     /// Asks the simulation to end the process after the current step.
     pub(super) exit: Option<Exit>,
-    /// The errors with which the process has exited since the operator started it.
+    /// The errors that have ended the node's process since the operator last started the node.
     pub(crate) failures: Vec<Ended>,
 }
 
-/// The parts of a running process that the checks inspect.
+/// The components of a running process, which the test's checks inspect.
 pub(crate) enum Process {
-    /// Weak, because a broker closes its logs only when nothing else refers to them.
+    /// The reference is weak, because a broker closes its logs only when nothing else refers to
+    /// them.
     Broker(Weak<BrokerServices>),
     Controller(Quorum, Active, Box<Archive>),
 }
@@ -133,7 +134,8 @@ impl Node {
         }
     }
 
-    /// The log directories or the metadata directory, as the properties file names them.
+    /// Returns the directories that the properties file names: a broker's log directories, or a
+    /// controller's metadata directory.
     pub(crate) fn directories(&self) -> Vec<Disk> {
         let key = match self.machine {
             Machine::Broker(_) => "log.dirs",

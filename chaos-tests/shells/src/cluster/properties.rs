@@ -1,4 +1,4 @@
-//! The lines that a node's properties file has in every simulation.
+//! The settings that every simulation writes to a node's properties file.
 
 use std::collections::BTreeMap;
 

@@ -30,8 +30,8 @@ use crate::network::SimNetwork;
 
 /// How long the service manager waits before it restarts a process that failed.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// How often a broker's simulated sync time is read. After a test changes that time, the disk
-/// appears slow within this interval.
+/// How often to check whether a test has changed a broker's simulated sync time. The disk becomes
+/// slow at most this long after the change.
 const SYNC_TIME_CHECK: Duration = Duration::from_millis(250);
 /// A controller's disk is fast for this long after its start, so that it can become active first.
 pub(crate) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);

@@ -100,8 +100,8 @@ impl Simulation {
         }
     }
 
-    /// Advances by one tick, and returns the processes that are to end. The caller must
-    /// [`halt`](Self::halt) their machines.
+    /// Advances the simulation by one tick. Returns the machines whose processes must now end. The
+    /// caller must [`halt`](Self::halt) those machines.
     pub(crate) fn step(&mut self) -> Result<Vec<(Machine, Exit)>> {
         self.sim.step().map_err(|error| anyhow!("{error}"))?;
         if let Some(latency) = self.cluster.new_latency.take() {

@@ -56,13 +56,13 @@ pub(super) enum Fault {
     /// The wall clock steps by this many days, and stays wrong across a restart.
     Clock(i64),
     Link(Link),
-    /// Connections to the broker's internal port stall at its first large response.
+    /// Each connection to the broker's internal port stalls at the first large response.
     LargePacketsDropped,
     /// The broker is cut off from the cluster while one topic's retention limit is removed and
     /// another topic's compaction is turned off.
     StaleSettings,
-    /// The broker starts on a disk snapshot taken before a key was deleted, after the other
-    /// replicas have removed the key's tombstone.
+    /// The broker starts on an old disk snapshot that still contains a deleted key. The other
+    /// replicas have already removed the key's tombstone.
     OlderThanPurge,
     /// All machines start on disk snapshots. The snapshots of this broker and of one controller are
     /// newer than the rest, and those two nodes start last.
@@ -71,8 +71,8 @@ pub(super) enum Fault {
     PartitionsDeleted {
         while_running: bool,
     },
-    /// The broker's directory also contains files from an older copy of itself, which the broker
-    /// had already deleted.
+    /// Files that the broker had already deleted reappear in its directory, from an older copy of
+    /// the directory.
     LingeringFiles,
     /// A bit flips in a replica, and a reassignment drops the two other replicas.
     LastReplicaDamaged,
@@ -105,8 +105,9 @@ pub(super) enum Variant {
     TwoDirectories,
 }
 
-/// The variants other than `Plain`. Each entry has the variant, the prefix of its cases' names, and
-/// patterns that select one case for each kind of fault and role.
+/// The variants other than `Plain`. Each entry has a variant, the prefix of its case names, and
+/// name patterns. The patterns select the cases to run in that variant: one for each kind of fault
+/// and node role.
 const VARIANTS: [(Variant, &str, &[&str]); 3] = [
     (
         Variant::Busy,

@@ -56,8 +56,8 @@ fn a_failover_is_quick_and_fences_no_live_broker() {
 #[test]
 fn a_consumer_leaves_an_isolated_leader_that_takes_no_writes() {
     let baseline = baseline();
-    // Skip seed 1, which built the cluster state that every run starts from. With that seed,
-    // restarted brokers would draw the same random ids again.
+    // Skip seed 1, because `baseline` was built with it. With the same seed, restarted brokers
+    // would generate the same random ids again.
     for seed in 2..=4 {
         let baseline = Rc::clone(&baseline);
         simulate(seed, BASELINE_AGE, async move |cluster| {

@@ -58,7 +58,7 @@ impl Files {
             .try_for_each(|(path, bytes)| write(dir, path, bytes))
     }
 
-    /// Returns the files that `newer` no longer has.
+    /// Returns the files that are in `self` but not in `newer`.
     pub(super) fn missing_from(&self, newer: &Self) -> Self {
         let mut missing = self.0.clone();
         missing.retain(|path, _| !newer.0.contains_key(path));

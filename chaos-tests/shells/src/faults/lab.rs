@@ -169,8 +169,8 @@ impl Lab {
                 let files = self.files(machine)?;
                 for (kind, paths) in files.kinds() {
                     // A `.deleted` segment file never changes, so it has no older version to
-                    // restore. An earlier file with the same name belongs to another segment, which
-                    // may not exist when the case runs.
+                    // restore. Ignore any earlier file with the same name. That file held a
+                    // different segment, which may not exist when the case runs.
                     let earlier = match kind.ends_with(".deleted") {
                         true => &[][..],
                         false => &earlier,

@@ -1,6 +1,6 @@
-//! What the operator does during the fault of a `busy` case.
+//! The operator's actions in a `busy` case, which take place while the fault is active.
 //!
-//! The workload's transactions go on, and the workload aborts every third transaction.
+//! The workload keeps running transactions meanwhile, and aborts every third one.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use super::workload::TRANSFERS;
 use crate::cluster::{BROKERS, Machine, eventually};
 
 const DELETED: &str = "deleted-during-the-fault";
-/// How long until the test topics' original settings would remove records. This exceeds the time
-/// that any case takes from its fault to the operator's change of those settings.
+/// With their original settings, the test topics would remove records after this time. It is long
+/// enough for the operator to change those settings first, in every fault case.
 const DUE_AFTER: Duration = Duration::from_secs(40);
 
 pub(super) struct Meanwhile {
@@ -32,8 +32,9 @@ impl Meanwhile {
         Ok(Self { topics })
     }
 
-    /// Changes settings, deletes a topic and a key, moves a partition, drains a broker, restarts
-    /// the nodes that may stop, and waits until the old settings would have removed records.
+    /// Runs the operator's actions. The operator changes topic settings, deletes a topic and a key,
+    /// moves a partition, drains a broker, and restarts each node that is safe to stop. Then waits
+    /// until the old settings would have removed records.
     pub(super) async fn work(&self, lab: &Lab, victims: &[Machine]) -> Result<()> {
         let operator = &lab.operator;
         self.topics.save(lab).await?;
@@ -68,7 +69,7 @@ impl Meanwhile {
     }
 }
 
-/// One step of `kuorum cluster roll`.
+/// Restarts `machine` if it is safe to stop, as `kuorum cluster roll` does for each node.
 async fn restart_if_safe(lab: &Lab, machine: Machine) -> Result<()> {
     let path = match machine {
         Machine::Broker(id) => format!("/stop-checks/{id}?role=broker"),

@@ -1,5 +1,5 @@
 //! `make faults`: injects one fault at a time into one node of a simulated cluster, and checks the
-//! guarantee in docs/faults.md. Further cases produce the symptom of a fault from a harmless cause.
+//! guarantee in docs/faults.md. Other cases create harmless conditions that only look like a fault.
 
 mod archive;
 mod case;

@@ -146,8 +146,8 @@ impl Operator {
         .await
     }
 
-    /// Returns the codes of the findings that name one of `machines`. Fails unless the report's
-    /// first finding names one of them.
+    /// Returns the codes of the health findings that mention any of `machines`. Fails if the health
+    /// report's first finding mentions none of those machines.
     pub(super) async fn findings_about(&self, machines: &[Machine]) -> Result<Vec<String>> {
         let health = self.health().await?;
         let reasons = health.reasons.into_iter().map(|it| (it.code, it.sample));

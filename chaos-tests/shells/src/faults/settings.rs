@@ -109,7 +109,8 @@ impl Setting {
             choices.find(|it| (key.default == KeyDefault::Is(it)) == is_default)
         };
         let common = COMMON.iter().find(|it| it.0 == key.name).map(|it| it.1);
-        // A `topic.floor.*` setting needs a value that still allows the workload's topics.
+        // A `topic.floor.*` setting is a cluster-wide minimum for topics. Choose a value that the
+        // workload's topics satisfy.
         let floor = choices.last().copied().unwrap_or("2");
         let floor = key.name.starts_with("topic.floor.").then_some(floor);
         Self {

@@ -48,9 +48,9 @@ pub(super) async fn older_than_purge(lab: &Lab, victim: Machine) -> Result<()> {
     workload.read_back().await
 }
 
-/// Two machines start on older snapshots, and reuse Raft terms and leader epochs. The third
-/// machine, which runs `victim` and a controller, starts last on a snapshot from after several
-/// elections.
+/// Restores the machines from disk snapshots that were taken at different times. Two machines start
+/// first on older snapshots, and so reuse Raft terms and leader epochs. The third machine runs
+/// `victim` and a controller. It starts last, on a snapshot taken several elections later.
 pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<()> {
     let (operator, cluster, controller) = (&lab.operator, &lab.cluster, Machine::Controller(3));
     lab.workload.stop().await?;
@@ -87,8 +87,9 @@ pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<(
         lab.replace_disk(controller).await?;
     }
     operator.wait_until_in_sync().await?;
-    // Restart the broker. The truncated records that it saved must survive, although other records
-    // in its log have the same offsets and leader epochs.
+    // Restart the broker, which has saved a copy of the records that it truncated. The copy must
+    // survive the restart, although the log now has different records with the same offsets and
+    // leader epochs.
     cluster.stop(victim).await?;
     cluster.start(&[victim]);
     operator.wait_until_in_sync().await?;

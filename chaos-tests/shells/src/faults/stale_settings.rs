@@ -17,11 +17,11 @@ use crate::firewall::Rule;
 
 const EXPIRING: &str = "expiring";
 const COMPACTED: &str = "compacted";
-/// How long after their creation the topics' original settings would remove records.
+/// With their original settings, the topics would remove records this long after their creation.
 const DUE_AFTER: Duration = Duration::from_secs(10);
 
-/// Two topics whose records retention and compaction will remove, unless their settings are changed
-/// in time.
+/// Two topics that will soon lose records, one to retention and one to compaction, unless their
+/// settings are changed in time.
 pub(super) struct Endangered {
     due_at: Instant,
     written: Vec<u64>,

@@ -354,8 +354,8 @@ impl Story<'_> {
         self.cluster.start(&[self.victim]);
         self.check_service().await?;
         self.lead_again().await?;
-        // Restart the broker, because open file descriptors hide the loss of the files until the
-        // process ends.
+        // Restart the broker. A running broker can still read the deleted files through its open
+        // file descriptors, so the loss shows only after a restart.
         self.cluster.cut_power(&[self.victim]).await;
         self.cluster.start(&[self.victim]);
         self.lead_again().await

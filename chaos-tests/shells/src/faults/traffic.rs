@@ -110,7 +110,7 @@ impl Traffic {
         .await
     }
 
-    /// Waits until every record is acknowledged.
+    /// Stops the producers, and waits until every record is acknowledged.
     pub(super) async fn stop(self) -> Result<()> {
         self.shared.is_stopping.set(true);
         for (task, topic) in self.tasks.into_iter().zip(TOPICS) {

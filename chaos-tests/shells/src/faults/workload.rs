@@ -215,7 +215,8 @@ impl Workload {
         Ok(self.producer()?.send(tombstone).await?.await?.offset)
     }
 
-    /// Notes that a deleted key must never be read again without its tombstone.
+    /// Records that `key` was deleted. The checks then fail if its old value is read without a
+    /// tombstone after it.
     pub(super) fn expect_compacted(&self, key: &Key) {
         self.records.borrow_mut().writes[key.id].outcome = Outcome::Failed;
     }

@@ -31,8 +31,8 @@ pub(super) struct Shared {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) orders: Orders,
-    /// For each host, the number of the latest probe (a request that the driver orders) that has
-    /// succeeded.
+    /// For each host, the number of the latest probe that has succeeded. A probe is a single
+    /// request that the test driver tells the host to send.
     pub(super) probed: BTreeMap<String, u64>,
     /// The offset and the metadata that each stand-in broker has reached.
     pub(super) followed: BTreeMap<i32, (i64, MetadataImage)>,
@@ -54,8 +54,7 @@ impl Shared {
         self.progress.lock().orders
     }
 
-    /// Records that `host` has completed the request that the driver ordered under the number
-    /// `probe`.
+    /// Records that `host` has completed the probe request with the number `probe`.
     pub(super) fn probed(&self, host: String, probe: u64) {
         self.progress.lock().probed.insert(host, probe);
     }

@@ -1,5 +1,6 @@
-//! A leader that was replaced by a planned change, or because its session expired, acknowledges no
-//! more acks=1 writes. A leader that has stopped waiting for the controllers is exempt.
+//! Checks that a leader acknowledges no `acks=1` write after it has been replaced by a planned
+//! change or a session expiry. A leader is exempt if it has given up waiting for a heartbeat
+//! response from the controllers.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,11 @@
-//! Checks that records lost in an unclean election are salvaged (saved outside the log): a replica
-//! saves exactly the range that it truncates, once. At the end, every committed record is in the
-//! log or salvaged on some broker.
+//! Checks that records lost in an unclean election are salvaged (saved outside the log). A replica
+//! must save exactly the range that it truncates, and only once. At the end, every committed record
+//! must be in the log or salvaged on some broker.
 //!
-//! After a clean election, a broker process salvages the truncated records that it had acknowledged
-//! with `acks=1`. A process that acknowledged no such record salvages nothing after a clean
-//! election.
+//! After a clean election, a broker process must salvage the truncated records that it had
+//! acknowledged with `acks=1`. A replica that has never acknowledged such a write must salvage nothing.
 //!
-//! The exceptions are records removed by DeleteRecords, and disks that were lost or failed.
+//! The checks exempt records that DeleteRecords removed, and disks that were lost or failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -173,8 +172,8 @@ fn judge(
     }
 }
 
-/// Checks that a replica that truncated after a clean election saved a copy of the `acknowledged`
-/// offsets. As in [`judge`], the copy may omit the offsets below `before`.
+/// Checks a truncation after a clean election: the replica must have saved a copy of the
+/// `acknowledged` offsets. As in [`judge`], the copy may omit the offsets below `before`.
 fn judge_alone(acknowledged: &[Offset], aside: Option<SetAside>, before: Offset) -> Verdict {
     let saved = match aside {
         None => Offset::ZERO..Offset::ZERO,

@@ -1,5 +1,5 @@
-//! After a planned change of leader, the new leader has every record that the old leader had and
-//! that was acknowledged with acks=1.
+//! Checks that a planned change of leader loses no `acks=1` write. If the old leader had such an
+//! acknowledged record, the new leader must have it too.
 
 use super::{Checker, Event, PartitionNumber, Verdict};
 use kuorum_protocol::{LeaderEpoch, Offset};

@@ -102,8 +102,8 @@ struct Leaving {
 }
 
 impl Leaving {
-    /// Whether the shutdown is so near its deadline that partitions are handed over even to
-    /// successors that lag.
+    /// Whether the controlled shutdown is about to time out. The broker's partitions then get new
+    /// leaders even if those replicas lag.
     fn is_out_of_time(self, elapsed: Duration) -> bool {
         elapsed + Duration::from_secs(1) >= self.since + SHUTDOWN_TIMEOUT
     }

@@ -1,9 +1,9 @@
-//! The controllers, modelled as one linear log of batches from `kuorum_rules`. Brokers see the log
-//! with a delay.
+//! Simulates the controllers as a single log of the metadata batches that `kuorum_rules` produces.
+//! Brokers see the log with a delay.
 //!
 //! Raft is assumed to be correct. The active controller may disappear and return in a new epoch,
-//! without the state that it kept only in memory. A deposed controller keeps deciding for a while,
-//! and its batches must be ignored.
+//! having lost its in-memory state. A deposed controller keeps producing batches for a while, and
+//! those batches must be ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

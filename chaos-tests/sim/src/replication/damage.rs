@@ -50,11 +50,13 @@ impl Peers for Site<'_, '_> {
     }
 }
 
-/// Returns whether recovery could not restore a batch's leader epoch, if the segment at `base` held
-/// the bytes `changed`. No checksum covers that epoch.
+/// Returns whether this damage would leave a batch with a wrong leader epoch that recovery cannot
+/// correct. `changed` is the damaged content of the segment at `base`. A batch's checksum does not
+/// cover its leader epoch.
 ///
-/// If two batches contradict the epoch file, recovery believes the batches. Above the checkpoint
-/// (`is_recent`), it infers an epoch from the neighbouring batches, so nothing else may be damaged.
+/// Recovery fails to correct an epoch in two cases. If two batches contradict the epoch file,
+/// recovery trusts the batches. Above the checkpoint (`is_recent`), recovery infers an epoch from
+/// the neighbouring batches, which is unreliable if the log has any other damage.
 fn hides_an_epoch(
     log: &Log<SimDir>,
     base: Offset,
@@ -87,7 +89,8 @@ impl World {
     pub(super) fn damage(&mut self, victim: BrokerId) {
         let number = self.random.below(self.partitions.len());
         let faults = self.plan.faults;
-        // A broker whose only disk fails loses its power too.
+        // Disk faults count as power cuts here, because a broker whose only disk fails also loses
+        // power.
         let is_recent = faults.power_cut + faults.power_cut_everywhere + faults.disk == 0;
         if !is_recent {
             // After a power cut, damage above the checkpoint looks like a torn write.

@@ -101,7 +101,8 @@ pub(super) enum Message {
     },
     /// The controller asks for a heartbeat at once.
     Prompt,
-    /// AssignReplicasToDirs. It has no response, and is repeated until the metadata shows it.
+    /// An AssignReplicasToDirs request. It has no response. The broker repeats the request until
+    /// the metadata shows the assignment.
     Places {
         run: u64,
         request: AssignDirectoriesRequest,
@@ -168,7 +169,8 @@ pub(super) struct Network {
     cut: BTreeSet<(Peer, Peer)>,
     /// The brokers whose responses to followers are lost if they contain records.
     dropping_large: BTreeSet<Peer>,
-    /// How often each follower gets records of each partition, while links are saturated.
+    /// While links are saturated, a follower gets records of a partition only once per this
+    /// interval.
     saturation: Option<Duration>,
     /// While links are saturated, the earliest time at which each follower may next get records of
     /// each partition.

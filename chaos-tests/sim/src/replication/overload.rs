@@ -1,5 +1,5 @@
-//! Scripted fault scenarios (probes) with saturated links and hung disks. No leader may change
-//! because of a symptom that has a harmless cause, or that all brokers show.
+//! Scripted fault scenarios with saturated links and hung disks. Leadership must not move if the
+//! slowness has a harmless cause, or if all brokers are equally slow.
 
 use std::time::Duration;
 
@@ -73,9 +73,9 @@ impl World {
         }
     }
 
-    /// The disks of a partition's leader and of other ISR members hang, until only one member syncs
-    /// in time. That member must become the leader, and hung members may stay in the ISR only if
-    /// `min.insync.replicas` needs them.
+    /// Makes the leader's disk hang, and in half of the runs also the disks of all followers but
+    /// one. A replica with a working disk must become the leader. Replicas with hung disks may stay
+    /// in the ISR only if `min.insync.replicas` requires them.
     fn probe_some_disks_hung(&mut self) {
         let before = self.partition_image(0);
         let Some(sound) = (before.isr.iter().copied()).find(|id| Some(*id) != before.leader) else {
@@ -129,14 +129,14 @@ impl World {
         }
     }
 
-    /// Returns how long a hung disk's sync takes: a tenth of `replica.lag.time.max.ms`, which would
-    /// be 3 s with that setting's default.
+    /// Returns how long a sync takes on a hung disk. This is a tenth of `replica.lag.time.max.ms`,
+    /// or 3 s at that setting's default.
     pub(super) fn hung_sync_time(&self) -> Duration {
         self.plan.replica_lag_time_max / 10
     }
 
-    /// Carries out what a heartbeat response says about disks, if the broker reports a sync status
-    /// for its own disk.
+    /// Applies the controller's instructions about hung disks from a heartbeat response. Does
+    /// nothing if the broker has no sync status for its own disk.
     pub(super) fn follow_disk_orders(&mut self, broker: BrokerId, orders: &DiskOrders) {
         let node = self.node(broker);
         let Some(status) = node.condition.syncs.get(&node.directory).copied() else {

@@ -292,7 +292,8 @@ impl Plan {
             ..plan.faults
         };
         if seed.is_multiple_of(3) {
-            // Without the faults that cut the power, bits also flip above the checkpoints.
+            // Turn off the faults that cut the power. Bits can then be flipped above the checkpoint
+            // too, where recovery after a power cut would mistake the damage for a torn write.
             (plan.faults.power_cut, plan.faults.power_cut_everywhere) = (0, 0);
             plan.faults.disk = 0;
         }

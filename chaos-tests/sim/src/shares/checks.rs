@@ -139,7 +139,7 @@ impl Checks {
         }
     }
 
-    /// Checks that a record's last delivery attempt is alone in its response.
+    /// Checks that a record on its last delivery attempt is the only record in the response.
     pub fn last_delivery(&mut self, acquired: &Acquired, is_last: bool) {
         let records: i64 = acquired
             .ranges

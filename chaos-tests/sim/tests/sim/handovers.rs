@@ -11,8 +11,8 @@ const MOMENT: Duration = Duration::from_millis(200);
 const SECOND: Duration = Duration::from_secs(1);
 const SESSION: Duration = Duration::from_secs(2);
 
-/// A named kind of planned leader change, for a partition whose replicas are 2, 1, 3 and whose
-/// leader is broker 1.
+/// The name of a planned leader change, and the function that starts the change. The partition has
+/// the replicas `[2, 1, 3]`, and broker 1 is its leader.
 type Change = (&'static str, fn(&mut ScriptedRun));
 const ELECTION: Change = ("election", ScriptedRun::elect_preferred);
 const RETURN: Change = ("return", ScriptedRun::return_leaders);
@@ -40,7 +40,7 @@ fn begin() -> ScriptedRun {
     story
 }
 
-/// Returns a run with a record that broker 1 has acknowledged and that `followers` lack.
+/// Returns a run in which broker 1 has acknowledged a record that the `followers` do not have yet.
 fn with_backlog(followers: &[i32]) -> ScriptedRun {
     let mut story = begin();
     for follower in followers {

@@ -602,8 +602,9 @@ const OF_ARCHIVE_FORMATS: [Mutation; 2] = [
     Mutation::ArchiveDownloadsUnchecked,
 ];
 
-/// The mutations that show only with third-party clients or a stalled controller, which the
-/// simulation lacks. A `mutation_` test of the storage, broker or metadata crate catches each one.
+/// The mutations that the simulation cannot catch, because it has no third-party clients and no
+/// stalled controller. A `mutation_` test of the storage, broker or metadata crate catches each of
+/// these mutations.
 const OF_STOCK_CLIENTS: &[Mutation] = &[
     Mutation::DuplicatesOutliveTransaction,
     Mutation::MetadataListsNoBroker,

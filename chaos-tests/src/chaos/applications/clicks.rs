@@ -1,8 +1,9 @@
 //! The application that writes with `acks=1`, steadily and in bursts.
 //!
-//! The history gives `acks=1` writes an unknown outcome, so the general checkers tolerate their
-//! loss. This module requires every acknowledged record to be read, unless it was acknowledged in a
-//! period when a leader may have died or been cut off.
+//! The history records the outcome of an `acks=1` write as unknown, so the general checkers
+//! tolerate the loss of such a record. This module is stricter, and requires every acknowledged
+//! record to be read. A loss is allowed only in periods when a leader may have died or been cut
+//! off.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -18,7 +19,8 @@ use crate::workload::{Stream, Writing};
 use kuorum_checks::history::{Entry, Event};
 
 pub(super) const TOPIC: &str = "clicks";
-/// The records written per second, steadily and during a burst. A record has about 140 bytes.
+/// The records written per second: `STEADY_RATE` normally, and `BURST_RATE` during a burst. A
+/// record has about 140 bytes.
 const STEADY_RATE: u64 = 50;
 const BURST_RATE: u64 = 4_000;
 /// Record ids must be unique in a run. The ids below this value belong to the other applications.
@@ -80,8 +82,8 @@ impl Clicks {
 }
 
 impl Excused {
-    /// Reads the topic, and fails if it lacks a record that was acknowledged outside the periods in
-    /// which losses are allowed.
+    /// Reads the topic, and fails if an acknowledged record is missing. Records acknowledged in a
+    /// period passed to `excuse` may be missing.
     pub(super) async fn check(&self, lab: &Lab) -> Result<()> {
         let mut read = HashSet::new();
         for record in final_reads::read_committed(lab, TOPIC).await? {

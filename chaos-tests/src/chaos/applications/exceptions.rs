@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-/// The error that franz-go returns when it cannot connect to the group's coordinator, or to the
-/// broker that it asks for the coordinator.
+/// The error that franz-go returns when it cannot connect to the group's coordinator. It returns
+/// the same error when it cannot connect to a broker to look up the coordinator.
 const DIAL_FAILED: &str = "unable to commit transaction offsets: unable to dial";
 
-/// A fatal client error that the soak test tolerates: the client demands a new producer, in
-/// response to an event that really happened. The error still counts as a forced abort (a
-/// transaction aborted by an error). Routine operations must cause no forced abort, except as
-/// [`is_avoidable`] allows.
+/// A fatal client error that the soak test tolerates. The error has a real cause, such as a
+/// transaction timeout, but the client library cannot recover without a new producer.
+///
+/// The error still counts as a forced abort (a transaction aborted by an error). In a round without
+/// faults, a forced abort fails the test if [`is_avoidable`] returns `true` for it.
 #[derive(Debug)]
 pub(super) struct Exception {
     family: &'static str,
@@ -70,14 +71,14 @@ pub(super) fn find(family: &str, error: &str, age: Duration) -> Option<&'static 
 
 /// Returns how much longer than usual `application` may take to make progress after a fault.
 ///
-/// The members of the soak test's consumer groups keep closing and rejoining, and a client does not
-/// retry a request to leave that missed the coordinator. The group then waits for the departed
-/// member's session to expire. That wait starts over when the coordinator returns to its preferred
-/// broker.
+/// The members of the soak test's consumer groups keep leaving and rejoining. If a member's leave
+/// request does not reach the coordinator, the client does not retry it. The group then waits for
+/// that member's session to expire. The wait starts over when the coordinator moves back to its
+/// preferred broker.
 ///
 /// If TCP resets were dropped (`resets_were_lost`), a client may wait on a connection that the
-/// broker no longer has. librdkafka gives the connection up after `socket.timeout.ms`, which alone
-/// takes the whole minute allowed for recovery.
+/// broker has already closed. librdkafka closes such a connection only after `socket.timeout.ms`.
+/// That timeout is a minute, which is all the time that is normally allowed for recovery.
 pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> Duration {
     const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
     const AFTER_SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,13 +91,13 @@ pub(crate) fn extra_recovery_time(application: &str, resets_were_lost: bool) -> 
     }
 }
 
-/// Whether the cluster could have avoided `abort`, which then fails a round that had no faults. Two
-/// kinds of abort are caused by the clients alone.
+/// Whether the cluster could have avoided `abort`. An avoidable abort fails a round that had no
+/// faults. Two kinds of abort are unavoidable, because the client causes them:
 ///
-/// librdkafka reuses a sequence number after the application has aborted an unacknowledged batch,
-/// and the broker must refuse the reused number. franz-go gives up when two coordinator lookups in
-/// a row fail, and it sends lookups to stopped brokers too. franz-go also aborts in this way while
-/// Apache Kafka restarts.
+/// - librdkafka reuses a sequence number after the application has aborted an unacknowledged batch.
+///   The broker must refuse the reused number.
+/// - franz-go aborts when two coordinator lookups in a row fail, and it sends lookups to stopped
+///   brokers too. It does the same while Apache Kafka restarts.
 pub(crate) fn is_avoidable(abort: &str, brokers_were_stopped: bool) -> bool {
     let reused_sequence =
         abort.starts_with("librdkafka transfers") && abort.contains("UNKNOWN_PRODUCER_ID");

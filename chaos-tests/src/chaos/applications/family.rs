@@ -1,4 +1,5 @@
-//! A family: the process that runs all of the soak test's applications on one client library.
+//! Starts and controls a "family": one process that runs all of the soak test's applications on one
+//! client library.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -16,8 +17,8 @@ use crate::chaos::lab::{Lab, SETTLE};
 use crate::chaos::stock::{self, Login};
 use kuorum_checks::history::{Event, Membership};
 
-/// The name of each family (client library), and the name under which `conformance/install.sh`
-/// installs its program.
+/// The client libraries. Each entry has the library's name, and the name under which
+/// `conformance/install.sh` installs the library's test program.
 const FAMILIES: [(&str, &str); 3] = [
     ("librdkafka", "librdkafka"),
     ("java", "java"),

@@ -104,7 +104,7 @@ pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
 }
 
 /// Reads `topic` with `read_committed` up to its high watermarks. Fails if a transaction stays
-/// open, because the read then cannot reach them.
+/// open, because the consumer cannot read past an open transaction.
 pub(super) async fn read_committed(lab: &Lab, topic: &str) -> Result<Vec<ConsumerRecord>> {
     let config = lab.bootstrap().consumer()?;
     let mut consumer = Consumer::new(config.with("isolation.level", "read_committed")?);

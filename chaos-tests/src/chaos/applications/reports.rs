@@ -86,16 +86,16 @@ impl Report {
     }
 }
 
-/// Records in the history the lines that one client library's applications print, and tracks the
-/// state of those applications.
+/// Parses the output of one client library's applications into history events, and tracks the state
+/// of those applications.
 #[derive(Debug)]
 pub(super) struct Recorder {
     family: &'static str,
     history: History,
     /// The wall-clock time at which the history began.
     wall: f64,
-    /// The id of the transfer whose transaction is open, and the outcome to record if the client
-    /// never confirms a commit or an abort.
+    /// The open transaction, as the id of its transfer and a fallback outcome. The fallback is
+    /// recorded if the client never confirms a commit or an abort.
     transfer: Option<(u64, Outcome)>,
     pub successes: HashMap<String, u64>,
     pub stopped: HashSet<String>,

@@ -37,7 +37,8 @@ pub(super) const FAILING_WORKERS: Scenario = Scenario {
     run: |lab| Box::pin(failing_workers(lab)),
 };
 
-/// Writes the scenario's records, and tracks which must be booked and which keys must be blocked.
+/// Writes the scenario's records. Tracks the records that the database must store, and the keys
+/// that the share group must block.
 struct Ledger {
     producer: Producer,
     rounds: i64,
@@ -134,8 +135,8 @@ async fn progress(lab: &Lab) -> Result<Vec<ShareProgress>> {
 }
 
 impl Ledger {
-    /// Writes one record for each key. A record's amount is the round's number, unless `bad` gives
-    /// another amount for that key's number.
+    /// Writes one record for each key, with the round number as its amount. `bad` lists the keys,
+    /// by index, that get an invalid amount instead.
     async fn write(&mut self, bad: &[(usize, &str)]) -> Result<()> {
         self.rounds += 1;
         let mut sent = Vec::new();
@@ -163,8 +164,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Waits until the database has booked exactly the expected records, and the share group has
-    /// blocked exactly the records that no worker can handle.
+    /// Waits until the database holds exactly the expected records, and the share group has blocked
+    /// exactly the records that make the workers fail.
     async fn settle(&self, lab: &Lab, bank: &Bank) -> Result<()> {
         let is_settled = async || {
             let records = progress(lab)

@@ -154,9 +154,9 @@ async fn behind_a_refused_batch(lab: &Lab) -> Result<()> {
     lab.faults.cut(1, CLIENTS_HOST)?;
     write(&mut producer, AUDIT, 1).await?;
     lab.faults.start(Broker(2))?;
-    // Leave out controller 1, whose host is cut off from the clients. Waiting for it to time out
-    // would take too long: the producer sends a Metadata request every second, and allows only five
-    // requests in flight.
+    // Do not query controller 1, because its host is cut off from the clients and the query would
+    // have to time out. The test has no time for that: the producer sends a Metadata request every
+    // second, and soon reaches its limit of five requests in flight.
     let reachable = Admin::new(lab.admin.controllers().split_off(1))?;
     let is_back = async || Ok(reachable.partition(AUDIT, 0).await?.isr.len() == 2);
     lab.until("broker 2 is in sync", is_back).await?;
@@ -169,7 +169,8 @@ async fn behind_a_refused_batch(lab: &Lab) -> Result<()> {
 }
 
 async fn behind_a_dropped_batch(lab: &Lab) -> Result<()> {
-    // The old leader, broker 4, must still reach the active controller.
+    // The old leader, broker 4, must still reach the active controller. So choose another host to
+    // cut off from broker 4.
     let reachable = lab.admin.active_controller().await?;
     let cut_off = reachable % 3 + 1;
     let replicas = [4, reachable, cut_off];
@@ -296,9 +297,10 @@ async fn routine_operations(lab: &Lab) -> Result<()> {
     last_transfer(lab, &mut producer, id).await
 }
 
-/// Begins a transaction, and sends a debit to partition 0 and a credit to partition 1. Both amounts
-/// are zero, because the checkers add up amounts within each partition. The two records are
-/// therefore only counted.
+/// Begins a transaction, and sends a debit to partition 0 and a credit to partition 1.
+///
+/// The checkers expect the amounts within each partition to balance, so both amounts are zero. The
+/// checkers still verify the number of records.
 async fn begin_transfer(producer: &mut ScriptedProducer, id: u64) -> Result<()> {
     producer.run("begin").await?;
     for (partition, account) in [(1, "credited"), (0, "debited")] {

@@ -19,8 +19,7 @@ use crate::cluster::Process;
 const TOPIC: &str = "events";
 const OFFSETS: &str = "__consumer_offsets";
 const NODES: [i32; 3] = [1, 2, 3];
-/// How long to wait after killing a broker, so that the reconnections that directly follow its
-/// death are over.
+/// How long to wait after killing a broker, so that the clients' first reconnections are over.
 const EARLY_WAKING: Duration = Duration::from_secs(3);
 const LIBRDKAFKA: Needs = Needs {
     stock_clients: &["librdkafka"],
@@ -81,8 +80,8 @@ async fn slow_election(lab: &Lab) -> Result<()> {
     pause(lab, &controllers)?;
     lab.faults.kill_now(leader, ready)?;
     let election = async {
-        // Delay the election for longer than a broker holds back a Metadata response while it waits
-        // for a new leader.
+        // A broker delays its Metadata responses for a short time while it waits for a new leader.
+        // Make the election take longer than that delay.
         sleep(Duration::from_millis(1500)).await;
         resume(lab, &controllers)
     };
@@ -122,8 +121,8 @@ async fn group_coordinator_dies(lab: &Lab) -> Result<()> {
     move_offsets(lab, &[id]).await?;
     lab.faults.kill(Process::Broker(id))?;
     producers.step("they send their offsets").await?;
-    // Let the producers' first disconnections pass. They wake the producers too early, while there
-    // is no group coordinator to find.
+    // Wait until the producers' first disconnections are over. Those disconnections make the
+    // producers look up the group coordinator too early, while it is still down.
     sleep(EARLY_WAKING).await;
     lab.step("a transaction coordinator dies while they wait");
     let other = Process::Broker(id % 3 + 1);

@@ -55,7 +55,7 @@ async fn the_crisis(lab: &Lab) -> Result<()> {
     ensure_truncated_by_epochs(lab)
 }
 
-/// Waits until the cluster is unhealthy, and a reason's sample of partitions has one of `topic`.
+/// Waits until the health report is unhealthy, and one of its reasons lists a partition of `topic`.
 pub(super) async fn wait_until_health_names(lab: &Lab, topic: &str) -> Result<()> {
     lab.until("health names the offline partition", async || {
         let health = lab.admin.health().await?;
@@ -65,8 +65,10 @@ pub(super) async fn wait_until_health_names(lab: &Lab, topic: &str) -> Result<()
     .await
 }
 
-/// A restarted follower also compares its last batch with the leader's. That repairs a wrong
-/// truncation too, so identical logs alone do not show that the epochs were used.
+/// Checks that the followers found their truncation points from the leader epochs.
+///
+/// Identical logs do not prove this. A restarted follower also compares its last batch with the
+/// leader's batch, and that comparison would correct a wrong truncation.
 fn ensure_truncated_by_epochs(lab: &Lab) -> Result<()> {
     for broker in 1..=3 {
         for home in lab.faults.cluster.homes(Process::Broker(broker)) {

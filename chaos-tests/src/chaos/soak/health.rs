@@ -73,8 +73,8 @@ fn explains(round: &Round, code: &str, sample: &str) -> bool {
 }
 
 /// Whether the workload causes this health finding deliberately. The members of two consumer groups
-/// each rejoin about once a minute. The health report lists such a group once one coordinator has
-/// counted ten rebalances of it.
+/// each rejoin about once a minute. After ten rebalances under the same coordinator, the health
+/// report lists such a group as stuck.
 pub(super) fn is_intended(code: &str, sample: &[String]) -> bool {
     let rejoins = |item: &String| item.contains("-group (it has rebalanced ten times");
     code == "STUCK_GROUPS" && !sample.is_empty() && sample.iter().all(rejoins)
@@ -128,8 +128,8 @@ impl HealthWatch {
         self.previous.insert(code.to_owned());
     }
 
-    /// Ends a round, and describes the health findings that appeared in it although nothing in the
-    /// round explains them.
+    /// Ends a round. Returns a message for each health finding that the round's faults and
+    /// operations do not explain.
     pub(super) fn false_reports(&mut self, round: &Round) -> Vec<String> {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let unexplained = (reported.iter())

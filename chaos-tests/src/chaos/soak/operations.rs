@@ -1,5 +1,5 @@
-//! What the operator does during and after a round. Faults make requests fail, so each step is
-//! repeated until its result can be seen.
+//! The operator's actions during and after a round of the soak test. Faults can make requests fail,
+//! so each action is retried until it has visibly taken effect.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -68,9 +68,9 @@ pub(super) async fn apply_remedies(lab: &Lab, round: &Round) -> Result<()> {
     Ok(())
 }
 
-/// Whether, after the time `since`, a restarted replica was elected leader because no second
-/// replica returned within `leader.election.replica.wait.ms`. The scheduled outages last that long
-/// only on a busy machine.
+/// Whether a restarted replica has been elected leader without a second replica since the time
+/// `since`. That happens when no second replica returns within `leader.election.replica.wait.ms`.
+/// The scheduled outages are shorter than that, unless the test machine is busy.
 pub(super) async fn has_replica_led_alone(lab: &Lab, since: SystemTime) -> Result<bool> {
     let since_ms = i64::try_from(since.duration_since(UNIX_EPOCH)?.as_millis())?;
     let newest = "/api/v1/events?type=leader_changed&order=desc&page_size=1000";
@@ -79,8 +79,8 @@ pub(super) async fn has_replica_led_alone(lab: &Lab, since: SystemTime) -> Resul
         .any(|event| event.at_ms >= since_ms && event.cause == "no other replica has returned"))
 }
 
-/// Deletes the salvage (truncated records that brokers have saved) without writing it back to its
-/// topics. The checkers therefore fail if it held an acknowledged record.
+/// Deletes the truncated records that the brokers have saved, without writing them back to their
+/// topics. If an acknowledged record was among them, the checkers report it as lost.
 pub(super) async fn delete_salvage(lab: &Lab) -> Result<()> {
     let salvage: SalvagePage = lab.admin.get("/api/v1/salvage").await?;
     for item in salvage.items {
@@ -156,8 +156,8 @@ async fn create_and_delete_topic(lab: &Lab) -> Result<()> {
     })
     .await?;
     sleep(HOLD_TIME).await;
-    // Require a restore point, as `kuorum topics delete` does. A deletion without one raises
-    // ARCHIVE_MISSED_DELETION for ten minutes, which would fail the round.
+    // Require a restore point, as `kuorum topics delete` does. Otherwise the health report would
+    // show `ARCHIVE_MISSED_DELETION` for ten minutes, which would fail the round.
     let target = format!("{TEMPORARY_TOPIC}?require_point=true");
     retry(lab, "a topic is deleted", async || {
         unless(lab.admin.delete_topic(&target).await, "UNKNOWN_TOPIC")

@@ -86,8 +86,8 @@ impl Operation {
 pub(super) struct Round {
     pub operation: Operation,
     pub faults: Vec<Fault>,
-    /// How long producers write faster than the brokers can replicate. The operation follows the
-    /// burst, and such a round has no faults.
+    /// In a round of overload, how long the producers write faster than the brokers can replicate.
+    /// Such a round has no faults, and runs its operation after this burst of writes.
     pub overload: Option<Duration>,
     /// The random seed that selects the operation's partitions and brokers.
     pub seed: u64,
@@ -118,8 +118,8 @@ impl Round {
     pub(super) fn may_stop(&self, process: Process) -> bool {
         let is_controller = |process| matches!(process, Process::Controller(_));
         self.faults.iter().all(|fault| {
-            // docs/quorum.md forbids restarting any controller until a controller whose disk was
-            // wiped has been replaced.
+            // After a controller's disk is wiped, no controller may restart until the wiped
+            // controller has been replaced (see docs/quorum.md).
             let lacks_voter = fault.kind == FaultKind::Wipe && is_controller(fault.targets[0]);
             let shares_host = (fault.targets.iter()).any(|target| target.id() == process.id());
             !(shares_host || lacks_voter && is_controller(process))

@@ -15,8 +15,8 @@ use crate::chaos::stock;
 
 /// The programs' names, as `conformance/java/SystemTests.java` prints them.
 const PROGRAMS: [&str; 2] = ["StreamsSmokeTest", "TransactionalMessageCopier"];
-/// This must exceed the 150 s that Kafka's test driver waits for missing results before it reports
-/// what is wrong.
+/// How long to wait for the programs to verify their output. Kafka's test driver waits 150 s for
+/// missing results before it reports an error, so this timeout must be longer.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The Java process that runs Kafka's `StreamsSmokeTest` and `TransactionalMessageCopier`.
@@ -59,7 +59,8 @@ impl SystemTests {
         })
     }
 
-    /// How often each program has made progress. Fails if the process has ended.
+    /// Returns how many times each program has reported progress. Fails if the Java process has
+    /// ended.
     pub(super) fn progress(&mut self) -> Result<BTreeMap<String, u64>> {
         ensure!(self.child.try_wait()?.is_none(), self.failure());
         let printed = fs::read_to_string(&self.progress)?;

@@ -43,7 +43,7 @@ pub(in crate::faults) enum ArchiveFault {
     Mixed,
     /// A topic is restored onto file systems without hard links.
     NoHardLinks,
-    /// More is restored than the disks can hold.
+    /// The restored topics are too large for the disks.
     RefillsTooLarge,
     /// For some seconds, the controllers' clocks are ahead by more than a tiered topic's retention.
     ClocksAhead,

@@ -1,5 +1,5 @@
-//! Tests of restores that end by downloading the records to the replicas, and of the checks that
-//! precede those restores.
+//! Tests of the last phase of a restore, in which the replicas download the records from the
+//! archive. Also tests the checks that run before such a restore.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

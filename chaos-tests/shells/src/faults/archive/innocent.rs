@@ -1,5 +1,5 @@
-//! Restores whose refills (downloads of older records to the replicas) cannot work as usual. The
-//! other topics must not be affected.
+//! Fault cases in which the replicas of a restored topic have trouble downloading its older records
+//! from the archive. Other topics must not be affected.
 
 use std::io;
 use std::time::Duration;
@@ -21,9 +21,9 @@ const RECORD_BYTES: usize = 3_000;
 /// of a second topic.
 const RESTORED_RECORDS: usize = 20;
 const FREE_BYTES: u64 = 110_000;
-/// The number of records written to a topic that is not being restored. These records fit on the
-/// disk beside one restored topic's download, but not beside several downloads that stopped when
-/// space ran low.
+/// The number of records written to a topic that is not being restored. They fit on the disk if
+/// only one restored topic is downloaded. They do not fit if several downloads run until space is
+/// low.
 const LIVE_RECORDS: usize = 8;
 /// Long enough for several attempts to download each restored topic's older records.
 const REFILL_TIME: Duration = Duration::from_secs(10);

@@ -57,8 +57,9 @@ pub(super) async fn run(lab: &ArchiveLab) -> Result<()> {
         Err(error) = Box::pin(run.confirm(&mut member)) => return Err(error.context("writes-continue")),
         Err(error) = run.watch_local_starts() => return Err(error),
     };
-    // Applications must be stopped during a restore. A member that is only dropped goes on retrying
-    // its commit, which would then move the group's offsets in the restored cluster.
+    // Applications must be stopped during a restore, so close the group member. If it were only
+    // dropped, it would keep retrying its commit, and change the group's offsets in the restored
+    // cluster.
     member.close(MAX_PAUSE).await?;
     lab.begin_restore(None).await?;
     lab.confirm_recovery().await?;

@@ -82,8 +82,8 @@ impl Story<'_> {
 
     async fn jump(&self, clocks: Clocks) -> Result<()> {
         let (lab, leader) = (self.lab, Machine::Broker(LEADER));
-        // Stop the workload first. Transactions and transactional ids do expire by the clock, which
-        // would end the workload's transactional application.
+        // Stop the workload first. A clock jump does expire transactions and transactional ids, so
+        // the workload's transactional application would fail.
         lab.workload.stop().await?;
         let (active, standby) = (lab.machine(Role::Active)?, lab.machine(Role::Standby)?);
         let machines = match clocks {

@@ -72,7 +72,8 @@ impl Story<'_> {
         let (operator, workload) = (self.operator, &self.lab.workload);
         operator.create_topic(EXPIRING, &json!({})).await?;
         operator.make_leader(Machine::Broker(LEADER)).await?;
-        // Retention must find closed segments to delete, without having to open a new segment.
+        // Write enough records to close some segments. Retention can then delete those segments
+        // without opening a new file.
         for _ in 0..20 {
             workload.write(EXPIRING).await?;
         }
@@ -143,10 +144,10 @@ impl Story<'_> {
     pub(super) async fn volume_missing(&self) -> Result<()> {
         let broker = Machine::Broker(LEADER);
         self.leave_one_replica().await?;
-        // This broker leads every partition, so it gets a new one only after the other two brokers
-        // lead as many.
+        // The new topic needs a partition on this broker. The broker already leads every existing
+        // partition, so it gets a new partition only after the other two brokers have caught up.
         let partitions = 2 * self.cluster.active()?.1.partitions().count() + BROKERS.len();
-        // Create a new topic, and stop the broker before its regular report of which directories
+        // Create the topic, and stop the broker before it has told the controller which directories
         // hold the new replicas.
         let topic = json!({ "name": YOUNG, "partitions": partitions, "replication_factor": 1 });
         self.operator.post("/topics", &topic).await?;

@@ -18,8 +18,8 @@ use crate::faults::setup::MACHINES;
 use crate::faults::traffic::{CALM_RATE, TOPICS};
 use crate::firewall::Rule;
 
-/// The bytes per second that a limited link carries, and that the producers write when they
-/// overload the link.
+/// `LINK_RATE` is the capacity of a limited link, in bytes per second. The producers overload the
+/// link by writing at `OVERLOAD_RATE`.
 const LINK_RATE: u64 = 100_000;
 const OVERLOAD_RATE: u64 = 250_000;
 /// A burst of writes at `OVERLOAD_RATE` for this long leaves the followers six seconds behind.
@@ -57,7 +57,7 @@ pub(super) enum Change {
     Roll,
 }
 
-/// The methods that produce each harmless cause of lagging followers or a silent leader.
+/// The test steps that make followers lag, or make a leader silent, for a harmless reason.
 impl Story<'_> {
     pub(super) async fn overload(&self, receivers: &[i32]) -> Result<()> {
         self.limit_links_to(receivers);
@@ -79,9 +79,9 @@ impl Story<'_> {
         self.wait_for_followers().await
     }
 
-    /// Pauses the leader. A simulated process cannot be suspended, so its messages are held back
-    /// instead. Afterwards the leader gets its clients' requests before it learns of its successor,
-    /// which is the more dangerous order.
+    /// Pauses the leader. A simulated process cannot be suspended, so the firewall blocks its
+    /// messages instead. The clients are unblocked first, so the leader receives writes before it
+    /// learns that it was replaced. That is the more dangerous order.
     pub(super) async fn pause_leader(&self, followers: Followers) -> Result<()> {
         match followers {
             Followers::CaughtUp => {}
@@ -126,8 +126,8 @@ impl Story<'_> {
         }
         eventually(SETTLE, async || {
             if change == Change::Election {
-                // An election that finds the followers lagging gives up, so the operator repeats
-                // the election.
+                // A preferred election is abandoned if the followers lag, so the operator requests
+                // it again on every attempt.
                 let election = json!({ "type": "preferred" });
                 operator.post("/elections", &election).await?;
             }
@@ -248,7 +248,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Returns how many bytes the replicas that lag most still lack, summed over `TOPICS`.
+    /// Returns how many bytes the slowest replica of each topic lags behind, summed over `TOPICS`.
     fn backlog(&self) -> Result<u64> {
         let ((_, image), brokers) = (self.cluster.active()?, self.cluster.brokers());
         let mut backlog = 0;

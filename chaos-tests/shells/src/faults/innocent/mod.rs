@@ -45,11 +45,11 @@ enum Cause {
     Pause(Followers),
     /// Leadership moves on purpose while the followers are seconds behind.
     Planned(Change),
-    /// No broker reaches another.
+    /// The brokers cannot reach each other.
     LinksDown,
-    /// No broker reaches a controller.
+    /// The brokers cannot reach the controllers.
     ControllersUnreachable,
-    /// Every sync of every broker takes longer than the time after which a disk counts as hung.
+    /// All brokers sync so slowly that their disks count as hung.
     SlowSyncs,
     FullDisks,
     /// These brokers briefly lack file descriptors while retention is due.
@@ -66,10 +66,10 @@ enum Cause {
     ClocksAndSalvage,
 }
 
-/// What a case demands beyond the checks of all cases.
+/// The guarantee that a case checks, in addition to the checks that all cases run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Promise {
-    /// No leader changes, and every acknowledged record is read.
+    /// Every partition keeps its leader, and every acknowledged record is read.
     LeadersStay,
     /// Every acknowledged record is read.
     NothingLost,
@@ -178,8 +178,8 @@ impl Innocent {
             lab.operator.wait_until_in_sync().await
         };
         let recovered = recovered.await;
-        // Check for moved leaders before reporting `recovered`, because a moved leader explains
-        // most other failures.
+        // Check for leader changes before returning the error in `recovered`. A leader change is
+        // the likely cause of most other failures.
         if self.promise == LeadersStay {
             story.check_leaders_stayed(began).await?;
         }
@@ -234,7 +234,8 @@ impl Story<'_> {
         let path = "/events?type=leader_changed&order=desc&page_size=1000";
         let page = eventually(SETTLE, async || self.operator.get(path).await).await?;
         let events = serde_json::from_value::<EventPage>(page)?.items;
-        // A topic that a case creates may begin on another broker, and is then moved to `LEADER`.
+        // Count only the changes away from `LEADER`. A topic that the case creates may start on
+        // another broker, and is then moved to `LEADER` on purpose.
         let is_move = |event: &&Event| {
             event.metadata_offset > since
                 && event.details["previous_leader"] == LEADER
@@ -256,8 +257,9 @@ impl Story<'_> {
         .await
     }
 
-    /// Appends the records of a salvage item (a saved copy of truncated records) to their topic and
-    /// deletes the item, as the runbook says. The checks then accept those records at any offset.
+    /// Replays a salvage item (a saved copy of truncated records) as the runbook describes: appends
+    /// the records to their topic, and deletes the item. The checks then accept those records at
+    /// any offset.
     async fn replay(&self, item: &SalvageItem) -> Result<()> {
         let path = format!("/salvage/{}", item.id);
         eventually(SETTLE, async || {

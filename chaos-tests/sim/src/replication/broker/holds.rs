@@ -1,5 +1,5 @@
-//! Simulates holds, in which a leader delays its `acks=1` writes because it may be about to be
-//! replaced. Also tells the checkers how each of a broker's leaderships ends.
+//! Simulates holds. During a hold, a leader delays its `acks=1` writes because it may soon be
+//! replaced. This module also reports to the checkers why a broker stopped leading a partition.
 
 use kuorum_metadata::rpc::HeartbeatReply;
 use kuorum_metadata::{MetadataImage, PartitionImage};
@@ -10,8 +10,9 @@ use crate::checkers::{Event, PartitionNumber};
 use crate::replication::{World, view};
 
 impl World {
-    /// Passes a heartbeat reply to the state that decides whether the broker delays `acks=1`
-    /// writes. As over HTTP, only the latest heartbeat gets a reply, and only once.
+    /// Passes a heartbeat reply to `process.holds`, which decides whether the broker delays
+    /// `acks=1` writes. Duplicate replies and replies to older heartbeats are ignored, because a
+    /// real broker's HTTP client would never receive them.
     pub(super) fn hold_as_asked(&mut self, broker: BrokerId, number: u64, reply: &HeartbeatReply) {
         let now = self.now().monotonic;
         if let Some(process) = &mut self.node(broker).process
@@ -63,8 +64,8 @@ impl World {
         };
         let is_out_of_time =
             (process.leaving).is_some_and(|it| it.is_out_of_time(self.queue.elapsed()));
-        // When an impaired or stalled leader is replaced, the recorded cause begins with "leader".
-        // Such a change is not planned.
+        // If the old leader was impaired or stalled, `cause` contains the word "leader". Such a
+        // change is not planned.
         let is_planned = !is.fenced
             && [Some(is.epoch), process.broker_epoch] == [Some(was.epoch); 2]
             && new.leader_epoch == old.leader_epoch.next()
