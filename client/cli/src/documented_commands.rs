@@ -16,8 +16,8 @@ use crate::Cli;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Matches the arguments of `kuorum` where a shell would run it as a command, but not where the
-/// word names a user or a namespace.
+/// Matches a `kuorum` command in a shell line, and captures its arguments. Does not match the word
+/// `kuorum` where it names a user or a namespace.
 static INVOCATION: LazyLock<Regex> = LazyLock::new(|| {
     let before = r"(?:^|[|;&(]|\$ | -- |sudo |exec (?:[^- ][^ ]* )?) *(?:[A-Z_]+=[^ ]* +)*";
     let arguments = r#"(?:'[^']*'|"[^"]*"|[^|;&<>)#])*"#;
@@ -51,8 +51,8 @@ impl Example {
     }
 }
 
-/// Replaces a placeholder such as `ID` with a valid value, if its argument does not accept
-/// arbitrary text. Strips the brackets that mark optional arguments.
+/// Replaces a placeholder such as `ID` with a value that the parser accepts. Placeholders for free
+/// text are left unchanged. Also strips the brackets that mark optional arguments.
 fn fill_placeholder(word: &str) -> &str {
     match word.trim_matches(['[', ']']) {
         "ID" | "NODE_ID" | "N" => "1",
@@ -152,8 +152,8 @@ fn in_file(path: &Path) -> Vec<Example> {
 
 #[test]
 fn every_documented_command_parses() {
-    // Search the health checks' source as well as the docs. docs/health.md has only the remedies
-    // with a fixed text, and the checks build the others at run time.
+    // Search the source code of the health checks as well as the docs. Some remedies are built at
+    // run time, and so do not appear in docs/health.md.
     let sources = [
         "README.md",
         "CHANGELOG.md",

@@ -1,4 +1,5 @@
-//! Groups the commands of `kuorum --help` under headings, which clap does only for options.
+//! Groups the commands in `kuorum --help` under headings. Clap supports such headings only for
+//! options.
 
 use clap::{Command, CommandFactory};
 
@@ -59,11 +60,11 @@ pub(crate) fn command() -> Command {
     command.help_template(template)
 }
 
-/// Renders the groups.
+/// Renders the list of commands, grouped under headings.
 ///
-/// `deploy/package/install.sh` writes a manual page for each command between `Commands:` and the
-/// next empty line. The headings are therefore in upper case, and the lines between the groups are
-/// indented instead of empty.
+/// `deploy/package/install.sh` parses this list to generate the manual pages. It takes each
+/// lower-case word at the start of a line as a command, and stops at the first empty line. So the
+/// headings are in upper case, and the lines between the groups contain spaces.
 fn command_list(command: &Command) -> String {
     let styles = command.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());

@@ -26,7 +26,8 @@ const COPY: &str = "/archive/copy";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_PER_NOTE: u64 = 20;
 const REFILL_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After this many polls of an unhealthy archive without progress, the command stops waiting.
+/// The command stops waiting after this many polls in a row find the archive unhealthy and show no
+/// progress.
 const MAX_FAILING_POLLS: u32 = 30;
 
 #[derive(Debug, Subcommand)]

@@ -95,8 +95,8 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     }
 }
 
-/// Prints each problem and note of the health report after an empty line. Findings that it causes
-/// are indented beneath it.
+/// Prints the problems and notes of the health report, separated by empty lines. If one problem is
+/// caused by another, it is indented beneath its cause.
 pub(super) fn print_health(health: &Health) -> Result<(), Failure> {
     let begin = |caused_by: Option<&String>| match caused_by {
         Some(_) => Ok(("  therefore ", "    ")),

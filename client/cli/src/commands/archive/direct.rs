@@ -53,8 +53,8 @@ impl Location {
     }
 }
 
-/// Returns, for each controller quorum that has restore points in `store`, its key prefix and those
-/// restore points.
+/// Lists the restore points in `store`, grouped by the controller quorum that wrote them. Each
+/// group comes with that quorum's key prefix.
 async fn listed(store: &Store) -> Result<Vec<(String, Vec<PointRef>)>, Failure> {
     let mut quorums = Vec::new();
     for prefix in store.prefixes().await.map_err(failure)? {
@@ -113,9 +113,8 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
     let url = store.url().unwrap_or_default();
     let locations = store.locations(prefix, &backup.image).await;
     for (source, location) in locations.map_err(failure)? {
-        // Register only other stores as sources. A source is read with the settings for objects
-        // inherited from an earlier cluster, which must not apply to the restore point's own
-        // objects.
+        // Do not register the restore point's own store as a source. Sources hold objects inherited
+        // from an earlier cluster, and are read with different settings.
         if source != *prefix && location != url {
             store.add_source(&source, &location);
         }

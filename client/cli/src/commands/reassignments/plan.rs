@@ -10,16 +10,16 @@ use kuorum_protocol::text;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// The titles that `kafka-reassign-partitions` prints above plans. If a file has both, the plan
-/// under the first is used. `--generate` prints both titles. `--execute` prints only the second
-/// title, above the plan for a rollback.
+/// The titles that `kafka-reassign-partitions` prints above its plans, in order of preference.
+/// `--generate` prints both titles, and the proposed plan is used. `--execute` prints only the
+/// second title, above the plan for a rollback.
 const TITLES: [&str; 2] = [
     "Proposed partition reassignment configuration",
     "Current partition replica assignment",
 ];
 /// The value in `log_dirs` that lets the broker choose the log directory.
 const ANY_LOG_DIR: &str = "any";
-/// The fields of `plan -o json` that only describe the plan.
+/// The fields in the output of `plan -o json` that are informational, and request no change.
 const DESCRIPTIONS: [&str; 5] = ["adding", "before", "dry_run", "removing", "under_way"];
 
 /// What a plan file asks for.
