@@ -3,7 +3,8 @@
 //! must be in the log or salvaged on some broker.
 //!
 //! After a clean election, a broker process must salvage the truncated records that it had
-//! acknowledged with `acks=1`. A replica that has never acknowledged such a write must salvage nothing.
+//! acknowledged with `acks=1`. A replica that has never acknowledged such a write must salvage
+//! nothing.
 //!
 //! The checks exempt records that DeleteRecords removed, and disks that were lost or failed.
 
