@@ -1,9 +1,9 @@
 //! Output helpers for tables, JSON, notes and prompts.
 //!
-//! Invariant: stdout carries only results. A closed pipe ends the command quietly, with two
-//! exceptions: `produce`, which still has input to send, and commands that have called
-//! [`fail_on_closed_pipe`]. In user-chosen text, control characters, direction marks and line
-//! separators are escaped.
+//! Invariant: stdout carries only results. If the pipe on stdout closes, the command ends quietly.
+//! The exceptions are `produce`, which still has input to send, and commands that have called
+//! [`fail_on_closed_pipe`]. Text that users chose is printed with its control characters, direction
+//! marks and line separators escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -208,8 +208,8 @@ pub(crate) fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
     }
 }
 
-/// Asks for confirmation. Without a terminal, fails with a message that names the `flag` that
-/// confirms without asking.
+/// Asks the user for confirmation. If stdin is not a terminal, fails instead, and tells the user to
+/// pass `flag` to skip the prompt.
 pub(crate) fn confirm_with(prompt: &str, flag: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(format!("{prompt} Add {flag} to continue.")));

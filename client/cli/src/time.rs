@@ -26,7 +26,7 @@ const UNITS: [(&str, u128); 8] = [
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     let text = text.trim();
     let moment = match text.parse() {
-        // Accept no negative number, because negative timestamps have special meanings in the Kafka
+        // Reject negative numbers, because negative timestamps have special meanings in the Kafka
         // protocol, such as earliest and latest.
         Ok(number @ 0..) => moment::plausible(number, now_ms),
         _ => match with_fraction(text)
@@ -127,7 +127,7 @@ fn milliseconds(text: &str) -> Option<i64> {
             .trim_end()
             .split_once('.')
             .unwrap_or((number.trim_end(), "0"));
-        // A comma only separates thousands, so that `1,5 d` is refused and not read as 15.
+        // Accept a comma only as a thousands separator. Otherwise `1,5 d` would be read as 15 days.
         let is_grouped = |(first, others): (&str, &str)| {
             (1..=3).contains(&first.len())
                 && !first.starts_with('0')

@@ -23,8 +23,8 @@ const NOBODY: u32 = 65534;
 pub struct Server(TempDir);
 
 impl Server {
-    /// Starts a server. Prints a note and returns `None` if PostgreSQL is not installed, except
-    /// in CI, which skips no test.
+    /// Starts a PostgreSQL server. If PostgreSQL is not installed, prints a note and returns
+    /// `None`, so that the test is skipped. In CI, a missing PostgreSQL fails the test instead.
     pub fn start() -> Option<Self> {
         let server = Self(tempfile::tempdir().unwrap());
         if server.command("initdb").arg("--version").output().is_err() {

@@ -199,9 +199,9 @@ impl Node {
         failure: Option<&NodeFailure>,
         abort: impl Future<Output = ()>,
     ) -> Result<()> {
-        // If this process's controller has turned out to belong to a second cluster, or to have a
-        // diverged log, drop the broker at once. A graceful shutdown would let the broker
-        // acknowledge more records.
+        // If this process's controller is superseded, drop the broker at once. The controller then
+        // belongs to a second cluster or has a diverged log. A graceful shutdown would let the
+        // broker acknowledge more records.
         let controller = self.controller.as_ref();
         if controller.is_some_and(|it| it.role.quorum().is_superseded()) {
             self.broker = None;

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 struct Replacer {
     api: Api,
-    /// The namespace's paths in the API groups `core` and `apps`.
+    /// The URL paths of this namespace in the Kubernetes API groups `core` and `apps`.
     core: String,
     apps: String,
 }

@@ -1,7 +1,9 @@
-//! Decides which pods an `OrderedReady` `StatefulSet` leaves unreplaced, and builds the replacement
-//! pods. Kubernetes looks no further than the first pod that is not ready (ADR 51).
+//! Finds the lost pods that Kubernetes will not replace, and builds their replacements. In an
+//! `OrderedReady` `StatefulSet`, Kubernetes stops at the first pod that is not ready, and does not
+//! replace any pod with a higher ordinal (ADR 51).
 //!
-//! Invariant: only a pod that has ended for good is deleted. Updates are left to Kubernetes.
+//! Invariant: a pod is deleted only if it has terminated permanently. Updates are left to
+//! Kubernetes.
 
 use std::ops::Range;
 
@@ -11,8 +13,8 @@ use serde_json::{Value, json};
 #[derive(Debug, PartialEq, Eq)]
 pub enum Repair {
     Create(u64),
-    /// Delete a pod that has ended, for example by an eviction, but whose object still occupies the
-    /// pod's name.
+    /// Delete a pod that has terminated, for example after an eviction. Its API object still
+    /// exists, so no replacement with the same name can be created until it is deleted.
     Delete {
         ordinal: u64,
         uid: String,
@@ -24,11 +26,12 @@ pub enum Repair {
 pub struct StatefulSet(pub Value);
 
 impl StatefulSet {
-    /// Whether a pod may be missing, and this `StatefulSet` object is current enough to build the
-    /// pod from.
+    /// Whether the pods should be checked. That is the case if some pod is missing or not ready,
+    /// and this `StatefulSet` object is up to date, so that a replacement pod can be built from it.
     pub fn needs_check(&self) -> bool {
         let (metadata, status) = (&self.0["metadata"], &self.0["status"]);
-        // Until Kubernetes has seen a change, `updateRevision` names the previous template.
+        // Wait until Kubernetes has processed the latest change to the spec. Until then,
+        // `updateRevision` still names the previous pod template.
         status["observedGeneration"] == metadata["generation"]
             && !is_being_deleted(&self.0)
             && [&status["replicas"], &status["readyReplicas"]] != [&self.0["spec"]["replicas"]; 2]

@@ -43,8 +43,8 @@ fn sandbox_with_links() -> Sandbox {
     sandbox
 }
 
-/// Returns a command that runs the link `kuorum-{role}`, with environment variables that
-/// `kuorum-server` would act on under its own name.
+/// Returns a command that runs the link `kuorum-{role}`. The command sets environment variables
+/// that only `kuorum-server` reads, so that tests can check that the link ignores them.
 fn link(sandbox: &Sandbox, role: &str) -> Command {
     let mut command = Command::new(sandbox.path(&format!("kuorum-{role}")));
     command

@@ -1,7 +1,7 @@
 //! The options of `kafka-acls` that name resources, principals and operations.
 //!
-//! Invariant: a resource's list of ACL entries is empty only if no principal was named, because
-//! `--remove` takes an empty list to mean all ACLs of the resource.
+//! Invariant: if the user names a principal, every resource gets at least one ACL entry. This
+//! matters because `--remove` treats an empty list of entries as "remove all ACLs of the resource".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -89,7 +89,7 @@ impl Selection {
             }));
         }
         // Kafka ignores `--cluster` unless the pattern type is literal. Do the same, so that a
-        // script grants no more here than on Kafka.
+        // script never grants more permissions on Kuorum than it would on Kafka.
         let is_literal = self.resource_pattern_type == PatternFilter::Literal;
         if self.idempotent || (self.cluster.is_some() && is_literal) {
             patterns.push(Pattern {
