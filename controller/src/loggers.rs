@@ -4,8 +4,9 @@
 //! crate contains the module. `kuorum_controller` alone selects the controller's main, core and
 //! admin crates, because filters match by prefix.
 
-/// For each directive of `filter` that names a module of the controller, adds a directive with the
-/// module's real path. The original directive stays, because some modules log under that name.
+/// Translates the module names in a log `filter` to real module paths. For each directive that
+/// names a controller module, adds a second directive with that module's real path. The original
+/// directive is kept, because some modules do log under the original name.
 pub fn expand(filter: &str) -> String {
     let with_path = |directive: &str| {
         let Some(module) = directive.trim().strip_prefix("kuorum_controller::") else {

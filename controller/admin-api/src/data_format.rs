@@ -36,8 +36,8 @@ impl DataFormat {
         (Self::Registry, "registry"),
     ];
 
-    /// Returns `bytes` as text, or why they are not in this format. Returns `None` for
-    /// [`Self::Registry`], which needs a schema.
+    /// Formats `bytes` as text, or returns an error message if they are not valid in this format.
+    /// Returns `None` for [`Self::Registry`], which needs a schema.
     pub fn render(self, bytes: &[u8]) -> Option<Result<String, String>> {
         let text = match self {
             Self::Registry => return None,
@@ -64,7 +64,8 @@ impl DataFormat {
         Some(text.ok_or_else(|| format!("its {} bytes are not in the format {self}", bytes.len())))
     }
 
-    /// Returns the bytes that `text` stands for as an int, a long or a UUID.
+    /// Tries to parse `text` as an int, a long and a UUID, and returns the binary encoding of each
+    /// value that parses.
     pub fn binary_forms(text: &str) -> Vec<Vec<u8>> {
         let int = text
             .parse()

@@ -28,7 +28,7 @@ pub const fn milliseconds(since_1970: i64) -> i64 {
     }
 }
 
-/// The start of the year 2000, in epoch milliseconds. An earlier time is taken for a mistake: the
+/// The start of the year 2000, in epoch milliseconds. An earlier time is treated as a mistake: the
 /// user probably typed a duration, or a date without dashes.
 const EARLIEST: i64 = 946_684_800_000;
 /// How far ahead of the clock a time may be, in milliseconds: 366 days.
@@ -38,7 +38,7 @@ pub const MAX_AHEAD: i64 = 366 * 86_400_000;
 /// the time decides which records are read again, skipped or deleted.
 ///
 /// # Errors
-/// If the time is before 2000, but not 0, or more than a year after `now`.
+/// If the time is before the year 2000, or more than a year after `now`. A time of 0 is accepted.
 pub fn plausible(since_1970: i64, now: i64) -> Result<i64, String> {
     let time = milliseconds(since_1970);
     if time == 0 || (EARLIEST..=now.saturating_add(MAX_AHEAD)).contains(&time) {

@@ -128,8 +128,8 @@ pub fn frames(
                         yield Ok(Bytes::from(text));
                     }
                     if has_more {
-                        // Yield to the runtime. If the client reads a long event history quickly,
-                        // this task would otherwise never yield.
+                        // Yield to the runtime. If a fast client reads a long event history, this
+                        // task never has to wait, and would otherwise block other tasks.
                         tokio::task::yield_now().await;
                         continue;
                     }

@@ -100,8 +100,8 @@ fn column<'a>(page: &'a Value, field: &str) -> Vec<&'a str> {
     items.filter_map(|item| item[field].as_str()).collect()
 }
 
-/// A load balancer still sends some requests to a controller that has lost its disk, so that
-/// controller must not answer 503.
+/// A load balancer keeps sending requests to a controller that has lost its disk. That controller
+/// must authenticate and forward the requests, instead of answering 503.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_that_lost_its_disk_checks_logins_and_forwards() {
     let mut api = Api::start(3, "enforce").await;

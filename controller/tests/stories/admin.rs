@@ -97,9 +97,9 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .json()
         .await
         .unwrap();
-    // This answer must come from the active controller, because a standby's own answer would report
-    // a problem with the quorum. The brokers have no `http.listener`, so the controller cannot
-    // fetch their health reports.
+    // Expect exactly one problem: the controller cannot fetch the brokers' health reports, because
+    // the brokers have no `http.listener`. This also proves that the standby forwarded the request.
+    // If it had answered itself, it would have reported a quorum problem too.
     assert!(
         health
             .reasons
@@ -494,8 +494,9 @@ async fn an_unanswered_produce_is_sent_once_and_has_an_unknown_outcome() {
     let mut received = 0;
     let hang_up = async {
         while let Ok((mut socket, _)) = leader.accept().await {
-            // The first request on the connection names the broker that it is meant for. Answer
-            // like a broker of an older release, which cannot check that name.
+            // The controller's first request on a connection checks that it has reached the
+            // intended broker. Answer like a broker of an older release, which does not support
+            // that check.
             let mut first = vec![0; socket.read_u32().await.unwrap() as usize];
             socket.read_exact(&mut first).await.unwrap();
             let correlation_id = i32::from_be_bytes(first[4..8].try_into().unwrap());

@@ -36,8 +36,9 @@ pub struct Cluster {
     ports: Ports,
 }
 
-/// Reserves ports with sockets that are bound but do not listen. A controller can still listen on a
-/// reserved port, but no other test is given the port while that controller is stopped.
+/// Reserves ports by binding sockets without listening on them. A controller can still listen on a
+/// reserved port. The reservation keeps other tests from getting the port while the controller is
+/// stopped.
 #[derive(Default)]
 struct Ports(Vec<TcpSocket>);
 

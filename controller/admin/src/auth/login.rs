@@ -167,12 +167,13 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
     Some((principal, address))
 }
 
-/// Returns a lookup of SCRAM credentials in the current metadata, or else in [`remote_users`].
+/// Returns a function that looks up a user's SCRAM credential. It uses this controller's metadata,
+/// or the credentials from [`remote_users`] while that metadata is missing or old.
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    // Read the metadata image after the remote credentials. If the replay of the metadata log
-    // finishes between the two reads, the image is then up to date.
+    // The order of these two reads matters. `remote` becomes `None` once the metadata log has been
+    // replayed, and only an image that is read after that point is up to date.
     let remote = remote_users::current(admin);
     let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {

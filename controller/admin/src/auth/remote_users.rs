@@ -23,8 +23,8 @@ use crate::http::relay;
 
 /// The path, below `/relay`, at which a controller serves its credentials.
 pub(crate) const PATH: &str = "/credentials";
-/// How long fetched credentials are reused. Anybody can try to log in, so this time also limits the
-/// fetches that strangers can cause.
+/// How long fetched credentials are cached. Any login attempt can trigger a fetch, so the cache
+/// also limits how many fetches unauthenticated clients can cause.
 const MAX_AGE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -68,8 +68,10 @@ pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
 }
 
 /// Whether this controller knows the cluster's users, from its own metadata or from another
-/// controller. Call this before checking a password, because that check is slow enough for the
-/// metadata to arrive meanwhile.
+/// controller.
+///
+/// Call this before checking a password, not after. The password check is slow, so the metadata may
+/// arrive during it, and a later call would wrongly report that the check knew the users.
 pub(crate) fn are_known(admin: &Admin) -> bool {
     admin.quorum.has_replayed() || current(admin).is_some()
 }

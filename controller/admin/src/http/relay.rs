@@ -1,9 +1,11 @@
 //! Forwards admin requests to the active controller.
 //!
 //! Invariant: members of the quorum forward a request at most once, over the quorum listener, and
-//! never redirect it. A controller outside the quorum first passes the request to a member. Without
-//! an active controller the response is 503, except for the health and quorum endpoints. 503 means
-//! that nothing was done. If the outcome is unknown, the response is 504.
+//! never redirect it. A controller outside the quorum first passes the request to a member.
+//!
+//! If there is no active controller, the response is 503, except from the health and quorum
+//! endpoints. A 503 guarantees that the request had no effect. If the outcome is unknown, the
+//! response is 504.
 
 use std::io;
 use std::time::Duration;
@@ -133,8 +135,9 @@ struct Hop {
 }
 
 async fn next_hop(admin: &Admin, is_relayed: bool) -> Option<Hop> {
-    // A controller that is new or has lost its disk hears from no quorum leader, so it does not
-    // know the active controller. A load balancer may still send it requests.
+    // A controller that is new or has lost its disk is not in the quorum yet, so it does not know
+    // which controller is active. A load balancer may still send it requests, which it forwards to
+    // any member of the quorum.
     let knows_quorum = admin.quorum.is_initialised();
     let (id, address) = if knows_quorum {
         let leader = active_id(admin)?;

@@ -64,8 +64,8 @@ pub(crate) async fn recover(
     let plan = recovery::plan(&image, &survey, &choices)?;
     let Some(confirmed) = request.confirm else {
         let replicas = restored_replicas(&plan, &image, request.rehearsal);
-        // Free space changes all the time, so the warnings about space are not part of the plan's
-        // id.
+        // Add the disk space warnings after the plan's id has been computed. Free space changes all
+        // the time, so it must not affect the id.
         let mut view = view(plan, &image, false);
         view.warnings.extend(admin.archive.space_warnings(replicas));
         return Ok(Json(view));
@@ -84,7 +84,8 @@ pub(crate) async fn recover(
     Ok(Json(view(finished.await?, &image, true)))
 }
 
-/// Returns the broker and the size of each replica that is to download its older records.
+/// Returns the broker and size of each restored replica that will download its older records from
+/// the archive.
 fn restored_replicas(
     plan: &Plan,
     image: &MetadataImage,

@@ -179,9 +179,9 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
     obstacles
 }
 
-/// Returns an obstacle to stopping broker `id` if its listener works while other brokers refuse
-/// logins. It may be the only broker that clients can still log in to, and a restart may break its
-/// listener too.
+/// Returns a reason not to stop broker `id` if one of its listeners accepts logins while the same
+/// listener on another broker refuses them. Broker `id` may be the only broker that clients can
+/// still log in to, and a restart may break its listener too.
 fn login_obstacle(id: BrokerId, all: &[(BrokerId, ListenerReport)]) -> Option<HealthReason> {
     let refuses = |listener| locks_clients_out(listener, all);
     let working = all.iter().filter(|(broker, listener)| {

@@ -25,8 +25,8 @@ impl Active {
         decided.await.map(drop)
     }
 
-    /// Records in the metadata that a restore point with this `sequence` number may exist. See
-    /// [`archive::reserve_point`].
+    /// Reserves this `sequence` number in the metadata, before a restore point with that number is
+    /// written. See [`archive::reserve_point`].
     pub(crate) async fn reserve_point(&self, sequence: u64) -> Result<(), RpcError> {
         let decided = self.decide(|image, _, _, _| {
             Ok(Decision {

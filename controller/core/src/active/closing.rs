@@ -93,8 +93,10 @@ impl Active {
         deleted.map(|it| it.topic_id).collect()
     }
 
-    /// Takes a final restore point of `topics`, and then runs `delete`, passing the error if the
-    /// point failed. As in Kafka, the deletion continues if its request times out. Otherwise a
+    /// Takes a final restore point of `topics`, and then calls `delete`. If the restore point
+    /// failed, `delete` receives the error.
+    ///
+    /// As in Kafka, the deletion continues even if the client's request times out. Otherwise a
     /// client with a short timeout could never delete a topic.
     pub(super) async fn after_last_point<R: Send + 'static>(
         &self,

@@ -228,9 +228,11 @@ impl Active {
         reply.await.unwrap_or_else(|| Err(self.not_controller()))
     }
 
-    /// Refuses to delete topics because their final restore point has failed, and records the
-    /// refusal. A broker retries the request before the restore point has failed, and those retries
-    /// must not delete the topics afterwards.
+    /// Refuses to delete topics because their final restore point has failed.
+    ///
+    /// The refusal is stored in the metadata log under `request_id`. The forwarding broker may
+    /// already have retried the request, and the retry must get the same refusal instead of
+    /// deleting the topics.
     async fn refuse_deletion(
         &self,
         request: &DeleteTopics,

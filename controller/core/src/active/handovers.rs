@@ -42,13 +42,13 @@ impl Active {
     }
 
     /// Requests an immediate heartbeat from each broker that must start delaying `acks=1` writes,
-    /// so that the reply can tell it to. Also logs how many automatic preferred elections were
-    /// postponed. Called after each decision.
+    /// because that instruction travels in the heartbeat reply. Also logs how many automatic
+    /// preferred elections were postponed. Called after each decision.
     pub(super) fn announce_holds(&self, state: &mut ActiveState) {
         let holds = state.heartbeats.holds_mut();
         for broker in holds.take_prompts() {
-            // Sending fails if no broker has a session stream open. The broker is then told to
-            // delay writes at its next regular heartbeat.
+            // Sending fails if no broker has a session stream open. That is harmless: the broker
+            // gets the instruction to delay writes in the reply to its next regular heartbeat.
             let _ = self.inner.prompts.send(broker);
         }
         if let partitions @ 1.. = holds.take_postponed_returns() {

@@ -65,9 +65,9 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 /// SCRAM users to write, activation is retried until every voter has reported that it supports
 /// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
-/// The capacity of the broadcast channel that asks brokers for an immediate heartbeat. If a
-/// broker's session stream falls further behind and misses messages, it asks its broker for a
-/// heartbeat, in case a missed message was for that broker.
+/// The capacity of the broadcast channel that asks brokers for an immediate heartbeat. A receiver
+/// that lags by more than this misses messages. It then asks its broker for a heartbeat anyway, in
+/// case one of the missed messages was for that broker.
 const MAX_PROMPTS: usize = 256;
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's
@@ -99,8 +99,9 @@ struct Inner {
     stream_ended: Notify,
     /// Tells the session streams which brokers should send a heartbeat at once.
     prompts: broadcast::Sender<BrokerId>,
-    /// Notified whenever a leader's heartbeat may have reported that a follower has caught up. This
-    /// wakes the commands that are waiting to make that follower the leader.
+    /// Signaled on each broker heartbeat, because the heartbeat may report that a follower has
+    /// caught up. The signal wakes the commands that are waiting to make such a follower the
+    /// leader.
     successors_reported: watch::Sender<()>,
     epoch: watch::Sender<Option<ControllerEpoch>>,
     metrics: ActiveMetrics,

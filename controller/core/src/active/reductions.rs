@@ -1,5 +1,5 @@
-//! The replicas that must be checked for damage before a reassignment drops all other replicas of
-//! their partitions.
+//! Tracks which replicas must be checked for damage. A replica is checked before a reassignment
+//! makes it the only replica of its partition.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,9 @@ use kuorum_rules::reductions::{Replica, to_check};
 use super::Active;
 
 impl Active {
-    /// Records which replicas were read and had no damage, and returns all replicas that need this
-    /// check. Empty on a standby controller.
+    /// Records that the `checked` replicas were read in full and had no damage. Returns all
+    /// replicas whose reassignment requires such a check. A standby controller returns an empty
+    /// set.
     pub(crate) fn exchange_checked(&self, checked: &BTreeSet<Replica>) -> BTreeSet<Replica> {
         let mut wanted = BTreeSet::new();
         self.with_state(|state, _| {

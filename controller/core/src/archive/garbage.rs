@@ -1,10 +1,10 @@
-//! Deletes expired restore points and the objects that nothing refers to, and keeps track of needed
-//! objects that are lost.
+//! Garbage collection for the archive. It deletes expired restore points and unreferenced objects,
+//! and tracks needed objects that have been lost.
 //!
-//! Invariant: an object is deleted only after a day without a reference. The day is counted in
-//! garbage collection passes, which are spaced by the monotonic clock, so a jump of the wall clock
-//! cannot shorten the day. A pass counts only if it began with confirmed metadata and could read
-//! every manifest and point.
+//! Invariant: an object is deleted only after it has been unreferenced for a day. The day is
+//! measured by counting garbage collection passes, which the monotonic clock schedules, so a jump
+//! of the wall clock cannot shorten it. A pass is counted only if it began with up-to-date metadata
+//! and could read every manifest and restore point.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -93,9 +93,9 @@ impl Archive {
         };
         let result: Result<u64, Problem> = steps.await;
         problems.extend(result.clone().err());
-        // `moved_from` stays set until a pass has looked for every object at the archive's new
-        // location. Clear it also if a lost manifest ended this pass early: the loss is recorded as
-        // damage, and passes repeat until the damage is gone.
+        // After the archive has moved, `moved_from` stays set until a pass has checked every object
+        // at the new location. Also clear it if this pass ended early because a manifest is lost.
+        // That is safe, because the loss is recorded as damage, and damage triggers further passes.
         if result.is_ok() || problems.iter().any(|problem| problem.object.is_some()) {
             self.status.lock().moved_from = None;
         }
@@ -137,8 +137,9 @@ async fn mark(
     for point in &points {
         unreferenced.remove(&hash(&point.key));
     }
-    // Restore points that were copied from an earlier cluster are older than this cluster's first
-    // restore point, so they are kept only until that first point is deleted.
+    // Keep the restore points that were copied from an earlier cluster only while this cluster
+    // still has its own first restore point. The copied points are older, so they have expired once
+    // that first point has.
     let has_first = points.first().is_none_or(|point| point.id.sequence() == 1);
     let mut foreign = dependants(store, prefix, image).await?;
     for source in inherited::copied(image, prefix)
@@ -185,8 +186,9 @@ async fn mark(
     Ok(before.unwrap_or_default().after_pass(unreferenced, is_due))
 }
 
-/// Finds the other clusters at this archive URL that were restored from this cluster and still read
-/// its objects, and returns the newest restore point of each.
+/// Returns the newest restore point of each cluster that depends on this cluster's archive. Such a
+/// cluster uses the same archive URL, was restored from this cluster, and still reads this
+/// cluster's objects.
 async fn dependants(
     store: &Store,
     prefix: &str,

@@ -67,8 +67,8 @@ impl Archive {
         let own_points = thinning::retained(&store.points(prefix).await?, &image);
         let needed = references::all(store, Some(&image), own_points, &is_inherited);
         copy_objects(store, prefix, needed, &|copied| count(job, copied)).await?;
-        // Copy the earlier clusters' restore points too. After the copy, those points are looked up
-        // at the new URL, so they would otherwise vanish.
+        // Copy the earlier clusters' restore points too. Once the copy is done, restore points are
+        // looked up only at the new URL, so a point that was not copied could no longer be found.
         let (already, mut points) = (copied(&image, prefix), Vec::new());
         for source in sources
             .keys()
@@ -118,8 +118,8 @@ fn count(job: &Job, copied: Result<u64, ArchiveError>) -> Result<(), ArchiveErro
     Ok(())
 }
 
-/// Copies those `needed` objects that were inherited from an earlier cluster into this cluster's
-/// archive, and passes the result of each copy to `count`.
+/// Copies objects from an earlier cluster's archive into this cluster's archive. Only the inherited
+/// objects in `needed` are copied. The result of each copy is passed to `count`.
 async fn copy_objects(
     store: &Store,
     prefix: &str,

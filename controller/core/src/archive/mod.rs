@@ -190,8 +190,8 @@ impl Archive {
 
     /// Returns an image that has every committed record, if this controller may delete objects.
     async fn image_for_deleting(&self) -> Result<Arc<MetadataImage>, Problem> {
-        // Report only `Unchecked` here. If the object store itself is faulty, the periodic check of
-        // the store reports that.
+        // Report any failure as `Unchecked`, whatever its cause. The periodic check of the object
+        // store already reports faults of the store itself.
         let unchecked = ProblemKind::Unchecked;
         self.checked_store().map_err(|why| unchecked.with(why))?;
         if !self.status().problems(ProblemKind::PrefixInUse).is_empty() {

@@ -22,8 +22,9 @@ pub(super) struct Notes {
     pub(super) damage: BTreeMap<String, String>,
     #[serde(default)]
     verified: Option<(String, ArchiveVerified)>,
-    /// The archive location at which the objects were last checked. If the archive was copied
-    /// elsewhere, this field still names the original location.
+    /// The location (URL and related settings) at which the archive's objects were last checked. If
+    /// an operator copies the archive elsewhere, the copied notes still name the old location,
+    /// which reveals the move.
     #[serde(default)]
     location: Option<String>,
 }
@@ -39,8 +40,8 @@ impl Archive {
         Ok(notes.unwrap_or_default())
     }
 
-    /// Loads the state that earlier active controllers saved in the object store into the archive's
-    /// status.
+    /// Reads the state that earlier active controllers saved in the object store, and merges it
+    /// into the archive's status.
     pub(super) async fn load_notes(&self, image: &MetadataImage) -> Result<(), Problem> {
         let notes = self.read_notes().await?;
         let former_url = image.archive_url().filter(|url| Some(*url) != self.url());
@@ -73,8 +74,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns the settings that locate this cluster's archive, and the archive of the cluster that
-    /// it was restored from.
+    /// Returns a string that identifies where the archive is stored. It is built from the settings
+    /// of this cluster's archive and of the source archive that this cluster was restored from.
     fn location(&self) -> String {
         let own = &self.config.archive;
         let stores = [own].into_iter().chain(own.source.as_deref());

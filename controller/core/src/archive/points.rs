@@ -45,8 +45,8 @@ const MAX_REUSED_AGE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, Default)]
 pub struct PointStatus {
     pub newest: Option<PointId>,
-    /// Whether the restore points of earlier active controllers have been listed, and none of them
-    /// is newer than this cluster's metadata.
+    /// Set once this controller has listed the restore points that earlier active controllers
+    /// wrote, and has found no point that is newer than this cluster's metadata.
     pub(super) is_listed: bool,
     /// The age of the newest point.
     pub age: Option<Duration>,
@@ -257,8 +257,8 @@ impl Task<'_> {
         Ok(point)
     }
 
-    /// Records the newest restore point of earlier active controllers in the status. Fails if that
-    /// point is newer than this cluster's metadata.
+    /// Finds the newest restore point that an earlier active controller wrote, and records it in
+    /// the status. Fails if that point is newer than this cluster's metadata.
     async fn find_newest(&self, store: &Store) -> Result<(), String> {
         let prefix = store.prefix().ok_or("the quorum has no id yet")?;
         let points = store

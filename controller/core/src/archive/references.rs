@@ -80,12 +80,12 @@ impl Roots {
     }
 }
 
-/// Yields each archive object that `image` or one of the restore `points` needs, once. For a
-/// restore point or manifest that cannot be read, yields an error and continues; the objects that
-/// it refers to are then unknown.
+/// Yields each archive object that `image` or one of the restore `points` refers to, without
+/// duplicates. If a restore point or manifest cannot be read, yields an error in place of its
+/// objects, and continues.
 ///
-/// A tail is the object with a broker's newest records for a restore point. If `wants_ranges`
-/// accepts a tail's key, the tail is yielded once for each needed byte range.
+/// A tail is an object that holds a broker's newest records for a restore point. If `wants_ranges`
+/// returns true for a tail's key, the tail is yielded once for each needed byte range.
 pub(super) fn all<'a>(
     store: &'a Store,
     image: Option<&MetadataImage>,

@@ -1,5 +1,5 @@
-//! Detects an object store that lacks what this cluster has archived, such as an incomplete copy of
-//! the archive.
+//! Detects an object store that is missing objects that this cluster has archived. This happens,
+//! for example, if `archive.url` points to an incomplete copy of the archive.
 //!
 //! Invariant: a new `archive.url` is accepted only once its store has every manifest and chunk that
 //! the metadata refers to. Nothing is uploaded until then, so the operator can still go back to the
@@ -19,11 +19,12 @@ use super::status::{Problem, ProblemKind, object_name};
 /// How many manifests are read to confirm that an object store contains this cluster's archive.
 const SAMPLED_MANIFESTS: usize = 16;
 
-/// The state that is kept between checks of whether the object store has all of this cluster's
-/// archived objects.
+/// Checks repeatedly that the object store has all of this cluster's archived objects, and keeps
+/// state between the checks.
 #[derive(Default)]
 pub(super) struct ReplacementCheck {
-    /// The chunk that was last found missing, and the offset of the metadata that needed it.
+    /// The chunk that the last check found missing, and the offset of the metadata image at that
+    /// check.
     missing: Option<(ObjectRef, i64)>,
 }
 
@@ -50,15 +51,16 @@ impl ReplacementCheck {
         }
     }
 
-    /// Fails at the first chunk or manifest of this cluster that is missing or has another size.
+    /// Checks that the store has all of this cluster's chunks and manifests. Fails at the first
+    /// object that is missing or has the wrong size.
     async fn check_chunks(
         &mut self,
         archive: &Archive,
         store: &Store,
         image: &MetadataImage,
     ) -> Result<(), ArchiveError> {
-        // Listing a large store takes minutes, so the listing is not repeated while nothing has
-        // changed.
+        // Listing a large store takes minutes. If the metadata is unchanged since the last check,
+        // first test the chunk that was missing then, and fail early if it is still missing.
         if let Some((chunk, offset)) = &self.missing
             && *offset == image.offset()
         {
@@ -99,9 +101,9 @@ impl ReplacementCheck {
     }
 }
 
-/// Reads the newest `SAMPLED_MANIFESTS` manifests. If the archive `has_moved` to a new URL, all of
-/// them must exist. Otherwise one is enough, so that a single lost object does not stop every
-/// upload.
+/// Reads the newest `SAMPLED_MANIFESTS` manifests. If the archive has moved to a new URL
+/// (`has_moved`), every sampled manifest must exist. Otherwise the check passes if any of them
+/// exists, so that a single lost object does not stop all uploads.
 async fn sample_manifests(
     store: &Store,
     image: &MetadataImage,

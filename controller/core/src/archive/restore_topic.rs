@@ -121,11 +121,12 @@ impl Archive {
         Ok((restored, replaces))
     }
 
-    /// Brings back the partitions that every replica has lost, or only plans the restore in a dry
-    /// run.
+    /// Restores the partitions whose replicas have all lost their logs. A dry run only returns the
+    /// plan.
     ///
     /// # Errors
-    /// If there is no such point, objects are missing, or the archive cannot be read.
+    /// If the requested restore point does not exist, objects are missing, or the archive cannot be
+    /// read.
     pub async fn restore_lost_partitions(
         &self,
         request: &LostPartitionsRequest,
@@ -177,9 +178,10 @@ impl Archive {
         if !(request.allow_missing || request.dry_run) {
             check_complete(&topic)?;
         }
-        // Do not look for records written after the chosen restore point if the request names a
-        // point of an earlier cluster. That cluster's restore points end when the cluster ended,
-        // even for topics that nobody deleted.
+        // A restore normally reports that records written after the chosen restore point are
+        // missing. Skip that report if the request names a point of an earlier cluster. That
+        // cluster's points stop because the whole cluster ended, so even a topic that was never
+        // deleted has no final point.
         let is_named_source = request.point.is_some() && !store.owns(&chosen.point.key);
         if existing != Some(chosen.topic_id) && !is_named_source {
             // The point may be that of an abandoned deletion, after which the writes went on.
@@ -327,8 +329,8 @@ impl Archive {
         let read = timeout_at(deadline, async {
             let listed = self.find_point(&store, &id.to_string()).await?;
             let read = read_topic(&store, &listed, existing.id).await?;
-            // The restore deletes the existing topic's replicas, so the archive's copy of that
-            // topic must be known to be intact.
+            // Verify the archived copy of the existing topic first, because the restore will delete
+            // that topic's replicas.
             Result::Ok((read, self.verify_topic(&listed, existing.id).await?))
         });
         let too_slow = "its copy in the archive could not be read in time. Run `kuorum archive \

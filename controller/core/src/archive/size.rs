@@ -1,7 +1,8 @@
-//! Measures the total size of this cluster's objects, by listing them after a restore point.
+//! Measures the total size of this cluster's archive, by listing its objects after a restore point
+//! is written.
 //!
-//! Invariant: measuring costs one request for each restore point on average. A listing that took N
-//! requests is repeated only after N more points.
+//! Invariant: on average, measuring costs one object store request per restore point. If a listing
+//! takes N requests, the next listing waits until N more restore points have been written.
 
 use futures_util::TryStreamExt;
 use kuorum_admin_api::ArchiveSize;

@@ -1,5 +1,5 @@
-//! Tracks which archives of earlier clusters this cluster still needs (its sources), and whether
-//! those archives can be read.
+//! Tracks source archives: the archives of the earlier clusters that this cluster was restored
+//! from. Determines which of them are still needed, and whether they can be read.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,9 +48,9 @@ impl Archive {
         sources.into_iter().map(source).collect()
     }
 
-    /// After a restore that is not a rehearsal, copies the earlier clusters' objects into this
-    /// cluster's archive. Also reports earlier clusters' archives that cannot be read. Runs until
-    /// the future is dropped.
+    /// Monitors the archives of the earlier clusters that this cluster was restored from. Copies
+    /// their objects into this cluster's archive, unless the restore was a rehearsal, and reports
+    /// any of those archives that cannot be read. Runs until the future is dropped.
     pub(super) async fn watch_sources(&self) {
         let mut check_at = self.clock.now().monotonic;
         let (mut problems, mut seen_point) = (Vec::new(), None);
@@ -120,9 +120,9 @@ impl Archive {
         problems
     }
 
-    /// Finds the earlier clusters' archives that are no longer needed. A restore finds copied
-    /// objects through the newest restore point, so an archive is needed until that point refers to
-    /// the copies.
+    /// Finds the earlier clusters' archives that are no longer needed. Copying an archive's objects
+    /// is not enough, because a restore finds objects through the newest restore point. The
+    /// original archive is needed until that point refers to the copies.
     async fn find_unneeded_sources(&self) -> Result<(), ArchiveError> {
         let (store, prefix) = (self.store(), self.prefix());
         if let Some(newest) = store.points(&prefix).await?.pop() {

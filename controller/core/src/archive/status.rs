@@ -29,8 +29,8 @@ pub struct Status {
     /// What is wrong with objects, by [`object_name`]. An entry stays until garbage collection
     /// finds the object intact or no longer needed.
     pub(super) damage: BTreeMap<String, String>,
-    /// The archive's former location. It is set until garbage collection has looked for every
-    /// object at the new location.
+    /// The archive's previous location, if the archive has moved. Cleared once garbage collection
+    /// has checked every object at the new location.
     pub(super) moved_from: Option<String>,
     problems: BTreeMap<Task, Vec<Problem>>,
 }
@@ -57,7 +57,8 @@ pub struct Problem {
 pub enum ProblemKind {
     /// A request failed.
     Unavailable,
-    /// A broker or the quorum did not respond, which says nothing about the store.
+    /// The store could not be checked, because a broker or the quorum did not respond. The store
+    /// itself may be healthy.
     Unchecked,
     /// A node uses another store, or none.
     NotShared,
@@ -100,7 +101,8 @@ impl Status {
         problems
     }
 
-    /// Whether there is a problem that only a pass of garbage collection can find or clear.
+    /// Whether garbage collection must run again, because only its next pass can detect a possible
+    /// problem or confirm that a known problem is gone.
     pub(super) fn needs_another_pass(&self) -> bool {
         self.moved_from.is_some()
             || !self.damage.is_empty()
@@ -131,7 +133,7 @@ pub(super) fn object_name(key: &str) -> &str {
 }
 
 impl Problem {
-    /// Describes a needed object that cannot be read.
+    /// Creates the problem to report when a needed object cannot be read.
     pub(super) fn unreadable(error: &ArchiveError) -> Self {
         Self {
             object: Some(object_name(&error.location).to_owned()),

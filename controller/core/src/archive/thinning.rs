@@ -1,10 +1,10 @@
-//! Deletes surplus restore points. Of the points older than an hour, one per hour is kept; of the
-//! points older than a week, one per day. Points older than `archive.retention.ms` are left to
-//! garbage collection, which waits a day before it deletes them.
+//! Thins out old restore points. After an hour, only one point per hour is kept. After a week, only
+//! one point per day is kept. Points older than `archive.retention.ms` are left to garbage
+//! collection, which waits a day before it deletes them.
 //!
-//! Invariant: the newest point is never deleted, and no other point is deleted unless the newest
-//! can be read. A point's age grows only when newer points are written, so neither an outage nor a
-//! clock jump makes points expire.
+//! Invariant: the newest point is never deleted, and older points are deleted only if the newest
+//! point can be read. A point's age grows only when newer points are written, so neither an outage
+//! nor a clock jump makes points expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,8 +85,9 @@ fn ages(points: &[PointRef], interval: Duration) -> Vec<Duration> {
     ages
 }
 
-/// Returns the indexes of the surplus restore points: scheduled points older than an hour that were
-/// taken in the same hour as the previous point, or on the same day once they are a week old.
+/// Returns the indexes of the restore points to delete. A scheduled point is deleted if it is over
+/// an hour old and was taken in the same hour as the previous point. Once it is over a week old, it
+/// is deleted if it was taken on the same day as the previous point.
 fn surplus(points: &[PointRef], interval: Duration) -> Vec<usize> {
     let ages = ages(points, interval);
     let is_surplus = |index: &usize| {

@@ -10,13 +10,13 @@ use super::Archive;
 use super::job::Job;
 use super::status::{Problem, ProblemKind, Task};
 
-/// How long after a verification of a restore point the chunks that it read are trusted to be
-/// intact, without being read again.
+/// How long a successful verification of a chunk stays valid. Within this period, the chunk is
+/// assumed to be intact and is not read again.
 const TRUST_PERIOD: Duration = Duration::from_secs(3600);
 
 impl Archive {
-    /// Starts to verify a restore point, or just the topic `only` in that point, unless a
-    /// verification is already running. Returns the verification that is running now.
+    /// Starts verifying a restore point, unless a verification is already running. If `only` is
+    /// set, only that topic is verified. Returns the running verification, whether new or existing.
     pub fn start_verification(&self, point: PointRef, only: Option<String>) -> ArchiveJob {
         let (slot, id) = (&mut self.jobs.lock().verification, point.id.to_string());
         Job::start(slot, self, Some(id), |archive, job| async move {

@@ -23,8 +23,8 @@ use serde::de::DeserializeOwned;
 
 use super::{BrokerClient, QueryResult, TIMEOUT};
 
-/// The timeout for a broker's health report. It is longer than the time for which the broker itself
-/// waits for the slow parts of the report.
+/// The timeout for fetching a broker's health report. The broker has its own, shorter timeout for
+/// the slow parts of the report, so it can still answer in time.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The size limit for a broker's health report. Each list in the report is bounded, but together
 /// the lists can exceed the limit for an ordinary response.
@@ -40,8 +40,8 @@ pub struct HealthReports {
 }
 
 impl HealthReports {
-    /// Iterates over the entries that `list` selects from each broker's report, each with the id of
-    /// its broker.
+    /// Iterates over one list in every broker's report, yielding each entry with its broker's id.
+    /// `list` selects the list from a report.
     pub fn each<'a, T: 'a>(
         &'a self,
         list: impl Fn(&'a BrokerReport) -> &'a [T] + 'a,

@@ -1,5 +1,5 @@
-//! Builds requests that name their recipient, so that a different broker at the recipient's address
-//! refuses the requests.
+//! Builds HTTP requests that identify the broker they are meant for. If a different broker now has
+//! that address, it refuses the request.
 
 use axum::http::Method;
 use kuorum_metadata::BrokerImage;

@@ -34,8 +34,8 @@ impl BrokerClient {
         }
     }
 
-    /// Like [`Self::verify`], but distinguishes a broker that lacks the route from a broker whose
-    /// request fails.
+    /// Like [`Self::verify`], but the result distinguishes a failed request from a broker that does
+    /// not have this endpoint.
     pub(crate) async fn try_verify(
         &self,
         broker: &BrokerImage,

@@ -22,8 +22,8 @@ use super::{Quorum, advice_for_slow_writes, controller_name};
 /// How often the voters' names are looked up, so that an election finds their addresses known.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long a controller keeps reporting its disk as slow after a slow test sync, without testing
-/// again. Test syncs are kept rare, because each one delays the controller's writes.
+/// How long a controller caches the result of a slow test sync. During this time it reports its
+/// disk as slow without testing again, because each test sync delays the controller's writes.
 const SLOW_DISK_MEMORY: Duration = Duration::from_secs(10);
 
 impl Quorum {
@@ -72,8 +72,8 @@ impl Quorum {
     async fn compare_disks_once(&self, limit: Duration) {
         let inner = &self.inner;
         let (voters, others) = self.electorate();
-        // The voters that could elect a new leader. A voter that does not answer stays in this set,
-        // because it may still answer the other voters.
+        // The voters that could elect a new leader. A voter that does not respond to this leader
+        // stays in the set, because the other voters may still be able to reach it.
         let mut electors: BTreeSet<_> = others.iter().map(|(id, _)| *id).collect();
         let requests = others.into_iter().map(|(id, voter)| async move {
             let is_slow = inner.network.call(id, &voter, PATH_DISK, &()).await;
@@ -88,8 +88,9 @@ impl Quorum {
         }
     }
 
-    /// Answers a stalled leader that asks whether this controller's disk is too slow for an
-    /// election. A vote needs two syncs, which must finish within one request timeout.
+    /// Handles a request from a stalled leader: returns whether this controller's disk is too slow
+    /// to take part in an election. A vote needs two syncs within one request timeout, so the disk
+    /// is too slow if a test sync takes more than half of that timeout.
     pub async fn on_disk_check(&self) -> bool {
         let inner = &self.inner;
         if inner.clock.now().monotonic < *inner.disk_slow_until.lock() {

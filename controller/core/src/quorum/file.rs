@@ -46,9 +46,9 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
-/// A file that says why this metadata directory must not be used: either the controller founded a
-/// second quorum for a cluster that already had one, or its log has diverged from the majority's. A
-/// controller refuses to start while this file exists.
+/// A marker file that forbids using this metadata directory. A controller refuses to start while
+/// the file exists. The file gives the reason: either the controller founded a second quorum for a
+/// cluster that already had one, or its log has diverged from the majority's log.
 pub(crate) const SUPERSEDED: Kind = Kind {
     name: "superseded",
     magic: "KUORUM-SUPERSEDED",

@@ -1,11 +1,12 @@
 //! Keeps a restarted controller from joining a quorum whose log has diverged from its own.
 //!
-//! Raft assumes that entries with equal log ids are equal. That fails if a majority of the
-//! controllers is restored from older disk snapshots: they reuse log ids that a controller with
-//! newer data has for other entries. So a controller compares its log with a peer's before it first
-//! follows or votes for that peer.
+//! Raft assumes that entries with equal log ids are equal. That assumption breaks if a majority of
+//! the controllers is restored from older disk snapshots. The restored controllers then write new
+//! entries under log ids that were already used, and a controller that was not restored still has
+//! the original entries. So a controller compares its log with a peer's log before it first follows
+//! or votes for that peer.
 //!
-//! Invariant: a controller stops only on proof that the two logs have diverged.
+//! Invariant: a controller stops only if it has proof that the two logs have diverged.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,9 @@ const WINDOW: u64 = 32;
 /// A part of a member's log, and what that member knows to be committed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
-    /// Each entry's id, with the time at which the entry was decided. The time identifies the entry
-    /// because, unlike a checksum of the encoding, it is the same in every release.
+    /// Each entry's log id and creation time. The time tells apart different entries that have the
+    /// same log id. A checksum would not work for this, because the encoding of an entry can differ
+    /// between releases.
     entries: Vec<(LogId, Option<Timestamp>)>,
     last: Option<LogId>,
     applied: Option<LogId>,
@@ -36,8 +38,8 @@ pub struct History {
 }
 
 impl History {
-    /// Returns the listed entries and the last applied entry. The applied entry is added because a
-    /// snapshot may have replaced it in the log.
+    /// Returns `entries`, followed by the last applied entry. The applied entry may be missing from
+    /// `entries`, because a snapshot may have replaced it in the log.
     fn known(&self) -> impl Iterator<Item = (LogId, Option<Timestamp>)> {
         let applied = self.applied.map(|id| (id, None));
         self.entries.iter().copied().chain(applied)
@@ -67,7 +69,7 @@ impl History {
             || is_misordered(peer.applied, self.applied)
     }
 
-    /// Whether this part of a log and the `peer`'s part have an entry with the same id.
+    /// Whether `self` and `peer` have at least one log id in common.
     fn meets(&self, peer: &Self) -> bool {
         let has = |id: &LogId| peer.entries.iter().any(|(theirs, _)| theirs == id);
         self.entries
@@ -76,7 +78,7 @@ impl History {
     }
 }
 
-/// The results of this process's comparisons of its log with its peers' logs.
+/// Remembers the results of comparing this controller's log with each peer's log since startup.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
     /// Whether each peer's log contradicts this one.
@@ -93,7 +95,7 @@ fn decided_at(entry: &Entry) -> Option<Timestamp> {
 }
 
 impl Quorum {
-    /// Describes the last entries of the log before the index `until`.
+    /// Returns a summary of the last `WINDOW` log entries before the index `until`.
     pub fn history(&self, until: u64) -> History {
         let (applied, vote) = {
             let metrics = self.inner.raft.metrics();
@@ -102,8 +104,8 @@ impl Quorum {
         };
         let (log, has_leader) = (&self.inner.log, self.leader().is_some());
         let (last, until) = (log.last_log_id(), until.min(log.bounds().1));
-        // While a snapshot is being installed, the log entries that it replaces may be uncommitted,
-        // so do not report them.
+        // Report no entries while a snapshot is being installed. The entries that the snapshot
+        // replaces may never have been committed.
         let is_replaced =
             applied.is_some_and(|applied| last.is_none_or(|it| it.index < applied.index));
         // Unreadable entries are left out, because they prove nothing. The log scrubber reports the
@@ -146,9 +148,9 @@ impl Quorum {
     /// majority's.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
-        // Never compare with this controller itself, although a controller with an empty log
-        // queries every configured voter. A sole voter that receives a Raft request takes it as
-        // proof of a second quorum, and stops.
+        // Skip the comparison if `id` is this controller. That can happen, because a controller
+        // with an empty log queries every configured voter, including itself. If it is the only
+        // voter, it would mistake its own Raft request for proof of a second quorum, and stop.
         if id == self.identity().controller_id {
             return false;
         }

@@ -18,8 +18,8 @@ use super::types::ControllerId;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A voter's report counts until it has left more checks than this unanswered.
 const REPORT_CHECKS: u32 = 2;
-/// For this many rounds of link checks after a voter is back up, other nodes may still report it as
-/// unreachable.
+/// How many rounds of link checks a voter counts as recently down after it comes back. During this
+/// time, other nodes may still report the voter as unreachable.
 const RETURN_CHECKS: u32 = 10;
 /// A member that gets no check for this long suspects its own listener. No broker's session
 /// expires that soon.
@@ -60,8 +60,8 @@ impl Links {
         self.links.retain(|id, _| others.contains(id));
         self.rounds += 1;
         for id in others {
-            // Treat a new voter as recently down. It may replace a voter with the same id, which
-            // other nodes still report as unreachable.
+            // Treat a new voter as recently down. It may be replacing an old voter with the same
+            // id, and other nodes may still report that id as unreachable.
             let link = self.links.entry(*id).or_insert(Link {
                 down_in: self.rounds - 1,
                 ..Link::default()

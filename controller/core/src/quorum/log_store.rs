@@ -353,7 +353,8 @@ impl<D: Dir> LogStore<D> {
         self.submit(Job::Mark).await
     }
 
-    /// Returns once the earlier writes and one more sync have completed.
+    /// Waits for the queued writes and then for one extra sync, so that the caller can measure the
+    /// disk's speed.
     pub(super) async fn probe(&self) -> io::Result<()> {
         self.submit(Job::Probe).await
     }

@@ -16,9 +16,9 @@ use openraft::ChangeMembers;
 use super::change::{ChangeError, Facts, Members, Step, address_to_check};
 use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
 
-/// Timeout for fetching another controller's identity during a change of the quorum's voters. It is
-/// short, because two attempts and the change itself must finish before a broker that forwarded the
-/// request stops waiting for the response.
+/// The timeout for fetching another controller's identity during a change of the quorum's voters.
+/// It is short because a broker may have forwarded the request. Two attempts and the change itself
+/// must then all fit within that broker's timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a membership change waits for the previous change to finish its last step.
 const TURN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -54,8 +54,8 @@ impl Quorum {
         let term = self.leading().ok_or_else(not_leader)?;
         let members = self.members().await.ok_or_else(not_leader)?;
         let steps = match self.probe_and_plan(change, &members).await {
-            // Retry once. These two errors depend on which controllers answered the identity
-            // requests, and a running controller can miss one request if either side pauses or a
+            // Retry once, because these two errors can result from a single unanswered identity
+            // request. Even a running controller can miss a request if either side pauses or a
             // connection breaks.
             Err(ChangeError::VoterNeeded(_) | ChangeError::Unsuitable(_)) => {
                 self.probe_and_plan(change, &members).await?

@@ -281,8 +281,8 @@ struct Inner {
     quorum_acked: Mutex<Option<Monotonic>>,
     /// When this leader sent the latest lease renewal that a majority granted.
     lease_renewed: Mutex<Monotonic>,
-    /// Until this time, this leader knows that no other voter could be elected, because the other
-    /// voters' disks are slow.
+    /// The time until which this leader assumes that the other voters' disks are too slow to elect
+    /// a new leader.
     others_slow_until: Mutex<Monotonic>,
     /// Until this time, this member reports its disk as slow without probing the disk again.
     disk_slow_until: Mutex<Monotonic>,
@@ -512,14 +512,14 @@ impl Quorum {
         self.inner.published.image()
     }
 
-    /// Whether this controller's metadata image is non-empty and at least as new as before the
-    /// controller restarted. After a restart, a controller has applied only its snapshot until a
-    /// leader tells it which log entries are committed.
+    /// Whether this controller has replayed its metadata log: its image is non-empty, and at least
+    /// as new as before the restart. A restarted controller first applies only its snapshot. It
+    /// applies the later log entries once a leader reports that they are committed.
     pub fn has_replayed(&self) -> bool {
         let inner = &self.inner;
         let applied = inner.published.applied_end().unsigned_abs();
-        // The log may now be shorter than when this controller started, because the leader may have
-        // truncated uncommitted entries.
+        // Also compare with the log's current end. The log may have shrunk since startup, because
+        // the leader may have truncated uncommitted entries.
         applied > 0 && (applied >= inner.log_end_at_start || applied >= inner.log.bounds().1)
     }
 

@@ -45,8 +45,8 @@ const RECENT_MS: i64 = 10 * 60 * 1_000;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
-/// The most metadata records or events that are processed on Raft's own threads. Larger batches go
-/// to a blocking thread, so that Raft stays free to send heartbeats.
+/// The largest batch of metadata records or events that is processed on Raft's own threads. Larger
+/// batches go to a blocking thread, so that Raft stays free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
 /// How many metadata records are applied before the task yields. A restart applies thousands of

@@ -1,9 +1,9 @@
-//! Stops a controller that should be a voter in an existing cluster, but has founded a second
-//! cluster of its own instead.
+//! Stops a controller that founded a second cluster by mistake, when it should have joined an
+//! existing cluster as a voter.
 //!
 //! Invariant: a controller is stopped for this reason only if it founded a quorum alone, and that
-//! quorum has never had another member. This never applies to a quorum created by a recovery, so
-//! the old quorum cannot stop the recovered one.
+//! quorum has never had another member. A quorum that a recovery created is exempt, so the old
+//! quorum cannot stop the recovered quorum.
 
 use std::io;
 use std::sync::atomic::Ordering;

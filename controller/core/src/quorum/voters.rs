@@ -98,8 +98,9 @@ impl Quorum {
         join_all(others).await.into_iter().flatten().next()
     }
 
-    /// Asks the configured controller addresses for another controller of this cluster that has
-    /// newer metadata. Returns the id and address of the one that has applied the most entries.
+    /// Looks for another controller of this cluster that has newer metadata, by querying the
+    /// configured controller addresses. Returns the id and address of the controller that has
+    /// applied the most entries.
     pub async fn find_member(&self) -> Option<(ControllerId, String)> {
         let me = self.identity();
         let ask = |address: String| async move {

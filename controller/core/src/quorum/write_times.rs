@@ -7,7 +7,8 @@ use kuorum_rules::impairments::is_slow_disk;
 
 /// How long the slowest write is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
-/// How long the last writes describe an idle disk. A quiet cluster rarely changes its metadata.
+/// How long after the latest write the measured write times remain valid. This is long, because a
+/// quiet cluster rarely changes its metadata.
 const IDLE_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +18,7 @@ pub(super) struct WriteTimes {
     /// How long the latest write took.
     pub latest: Duration,
     slowest: (Duration, Monotonic),
-    /// How long the last writes took, newest first. `None` until there were that many.
+    /// The durations of the five most recent writes, newest first. Unused slots are `None`.
     recent: [Option<Duration>; 5],
     /// When the next call to `tick` is due. The call comes late if the whole process was paused.
     next_tick: Option<Monotonic>,
@@ -47,9 +48,11 @@ impl WriteTimes {
         self.last_delay = (due.unwrap_or(now), now);
     }
 
-    /// Returns the shortest duration among the recent writes, so that a single stall or large entry
-    /// does not affect the result. One fast write is enough for a result, so that a controller that
-    /// has just restarted can be compared with the others.
+    /// Returns the duration of the fastest recent write. Taking the minimum filters out a single
+    /// stall or large entry.
+    ///
+    /// A slow result is returned only after five writes. A fast result needs only one write, so
+    /// that a controller that has just restarted can be compared with the other controllers.
     pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
         let fastest = self.recent.into_iter().flatten().min()?;
         let may_be_slow = is_slow_disk(fastest.as_millis() as u64, [0].into_iter());
@@ -67,7 +70,8 @@ impl WriteTimes {
     }
 }
 
-/// Names the setting with which a quorum tolerates writes of this duration.
+/// Returns advice for an operator whose metadata writes take `took_ms`: use a faster disk, or raise
+/// the election timeout.
 pub fn advice_for_slow_writes(took_ms: u64) -> String {
     format!(
         "give metadata.log.dir a faster disk, or set quorum.election.timeout.max.ms to at least {} \

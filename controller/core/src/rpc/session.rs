@@ -1,12 +1,12 @@
 //! The session stream: a long-lived HTTP response that a broker keeps open to the active
-//! controller. If it closes, the broker may have died.
+//! controller. If the stream closes, the broker may have died.
 //!
-//! Invariant: the controller considers the stream open for as long as the response body exists. It
-//! ends the response when it stops being active, so that the broker reconnects to the new active
-//! controller.
+//! Invariant: the controller considers the stream open for as long as the response body exists. The
+//! controller ends the response when it stops being active, so that the broker reconnects to the
+//! new active controller.
 //!
-//! The stream also prompts the broker for a heartbeat when the controller has something new to tell
-//! the broker in the reply.
+//! The controller also uses the stream to ask the broker for an immediate heartbeat, so that it can
+//! deliver new instructions in the heartbeat reply.
 
 use std::convert::Infallible;
 use std::time::Duration;

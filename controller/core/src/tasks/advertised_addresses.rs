@@ -81,8 +81,9 @@ async fn probe_all<'a>(image: &'a MetadataImage, network: &dyn Dialing) -> Vec<P
         let address = address(listener);
         let owner = owners[&address];
         let failure = match network.probe(&address, deadline).await {
-            // Two brokers advertise this address. It can lead to only one of them, and connecting
-            // would not tell which, so report the broker that registered later.
+            // Two brokers advertise this address, but it can lead to only one of them. A connection
+            // attempt would not show which broker that is, so report the broker that registered
+            // later.
             _ if owner != broker.id => {
                 let cause = format!("broker {owner} advertises the same address");
                 Some((Step::Connect, cause))
@@ -117,7 +118,7 @@ fn address(listener: &Listener) -> String {
     format!("{}:{}", listener.host, listener.port)
 }
 
-/// Returns for each address the broker that registered it first.
+/// Maps each advertised address to the broker that registered it first.
 fn owners(
     advertised: impl Iterator<Item = (BrokerEpoch, BrokerId, String)>,
 ) -> BTreeMap<String, BrokerId> {
@@ -130,8 +131,9 @@ fn owners(
     owners
 }
 
-/// Sends ApiVersions in a version that does not exist. Brokers of every release answer that without
-/// a login (KIP-511), and count it neither as a client nor as a refusal.
+/// Sends an ApiVersions request with an API version that does not exist. Brokers of every release
+/// answer such a request without a login (KIP-511). They also leave it out of their statistics on
+/// clients and refused requests.
 async fn request_versions(connection: &Connection) -> Result<(), CallError> {
     let encode = |correlation_id| {
         let mut frame = BytesMut::new();
@@ -159,9 +161,11 @@ fn is_for_another_machine(host: &str, error: &CallError) -> bool {
         && matches!(error, CallError::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the listeners whose probe failed at a step that at least half of the brokers pass on the
-/// listener of the same name. If most brokers fail, the brokers are not at fault: the controller is
-/// outside the clients' network, or the load balancers expect TLS.
+/// Returns the unreachable listeners that are worth reporting. A probe that failed at some step
+/// counts only if at least half of the brokers passed that step on the listener of the same name.
+///
+/// If most probes fail, the brokers are not at fault. Either the controller is outside the clients'
+/// network, or the load balancers expect TLS.
 fn outliers(probes: &[Probe<'_>]) -> Vec<UnreachableListener> {
     let mut balance: BTreeMap<(&str, Step), isize> = BTreeMap::new();
     for probe in probes {

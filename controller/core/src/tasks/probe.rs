@@ -1,9 +1,9 @@
-//! Tests whether brokers are dead by connecting to their addresses. This is done for brokers whose
-//! connection to the controller broke, or that have not contacted a newly active controller.
+//! Tests whether brokers are dead by connecting to their addresses. A broker is tested if its
+//! connection to the controller broke, or if it has not yet contacted a newly active controller.
 //!
-//! Invariant: only a refused connection is taken as a sign of death, because it shows that the host
-//! is up and the process is not. A broker that merely does not respond is fenced only when its
-//! session times out. `kuorum_rules::heartbeats` acts on the result.
+//! Invariant: a broker counts as dead only if the connection is refused, because that shows that
+//! the host is up but the process is gone. A broker that merely does not respond is fenced only
+//! when its session times out. `kuorum_rules::heartbeats` acts on the result.
 
 use std::io;
 use std::sync::Arc;

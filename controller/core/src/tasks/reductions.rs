@@ -29,8 +29,8 @@ struct Checks {
     remaining: BTreeMap<Replica, Remaining>,
 }
 
-/// Has brokers check for damage in the replicas that reassignments are waiting for. Runs until the
-/// future is dropped.
+/// Asks brokers to check replicas for damage, whenever a reassignment is waiting for such a check.
+/// Runs until the future is dropped.
 pub async fn run(active: Active, brokers: BrokerClient, cluster_id: String, clock: Clock) {
     let mut checked = BTreeSet::new();
     let mut by_broker: BTreeMap<BrokerId, Checks> = BTreeMap::new();
@@ -64,9 +64,11 @@ pub async fn run(active: Active, brokers: BrokerClient, cluster_id: String, cloc
 }
 
 impl Checks {
-    /// Reads the next part of the first replica that can be read. Returns `None` if no replica can
-    /// be read, `Some(Some(replica))` if that replica's check is now complete, and otherwise
-    /// `Some(None)`.
+    /// Asks the broker to check the next part of a waiting replica, trying each replica in order
+    /// until one check succeeds. Returns:
+    /// - `Some(Some(replica))` if that replica is now fully checked,
+    /// - `Some(None)` if more of that replica remains to be checked,
+    /// - `None` if no replica made progress.
     async fn step(
         &mut self,
         brokers: &BrokerClient,
@@ -85,7 +87,8 @@ impl Checks {
             let read = match brokers.try_verify(broker, cluster_id, &part).await {
                 QueryResult::Found(read) if read.damaged_at.is_none() => read,
                 QueryResult::Found(_) => continue,
-                // The broker's release cannot check a replica, so the check counts as complete.
+                // The broker runs an older release that cannot check replicas. Treat the check as
+                // complete.
                 QueryResult::NotFound => return Some(Some(replica)),
                 QueryResult::Failed => {
                     self.remaining.insert(replica, (from, end));

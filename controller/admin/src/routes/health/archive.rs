@@ -40,8 +40,10 @@ pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Findin
     findings
 }
 
-/// Returns the health findings about the archive. A standby controller returns none: only the
-/// active controller knows the archive's state, and a standby's own report is unhealthy anyway.
+/// Returns the health findings about the archive.
+///
+/// A standby controller returns no findings, because only the active controller knows the archive's
+/// state. This hides nothing: a health report that a standby builds itself is always unhealthy.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,
@@ -53,8 +55,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     if !image.supports_archive() {
-        // The feature level is too low for an archive. That is a note rather than a problem, so
-        // that operators can add `archive.url` during a rolling upgrade.
+        // The cluster's feature level is too low for an archive. Report this as a note rather than
+        // a problem, so that operators can add `archive.url` during a rolling upgrade.
         let url = archive.url().map(Item::cluster);
         return vec![Finding::new(HealthCode::ArchiveNeedsUpgrade, url)];
     }
@@ -90,9 +92,10 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Returns the archive problems that the periodic check of the object store cannot report: this
-/// controller has no `archive.url` although the cluster uses one, or the first check has not
-/// finished.
+/// Returns the archive problems that the periodic check of the object store cannot report. There
+/// are two such problems:
+/// - The cluster uses an archive, but this controller has no `archive.url`.
+/// - The first periodic check has not finished yet.
 fn unreported(
     admin: &Admin,
     image: &MetadataImage,
@@ -103,8 +106,8 @@ fn unreported(
             .answered
             .values()
             .find_map(|it| it.archive.url.as_deref());
-        // The archive is needed as soon as any topic has archiving enabled, even if nothing was
-        // uploaded yet, because compaction waits for the topic's uploads.
+        // The cluster needs the archive as soon as any topic has archiving enabled, even before the
+        // first upload. Compaction of such a topic waits until its records are uploaded.
         let is_needed = || {
             image
                 .topics()

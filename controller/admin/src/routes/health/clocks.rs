@@ -14,7 +14,8 @@ use super::Context;
 use super::finding::{Finding, Item};
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
-    // A broker that reports no skew has a clock that agrees with the clocks of all controllers.
+    // Start with zero skew for every unfenced broker. A broker reports no skew if its clock agrees
+    // with the clocks of all controllers.
     let unfenced = cx.image.brokers().filter(|broker| !broker.fenced);
     let mut skews = BTreeMap::from_iter(unfenced.map(|broker| (broker.id, ClockSkew::default())));
     let reports = cx.admin.active.broker_reports().into_iter();
@@ -23,9 +24,9 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(HealthCode::ClockSkew, items)]
 }
 
-/// Returns one item per node, with how far its clock is from the median time that brokers use to
-/// expire data. Clocks that differ from the median come first, because the health report lists only
-/// a few items.
+/// Returns one health item per node, showing how far the node's clock is from a reference time. The
+/// reference is the median of the clocks that the brokers use to expire data. Nodes whose clocks
+/// are off come first, because the health report lists only a few items.
 fn clocks(skews: &BTreeMap<BrokerId, ClockSkew>, active: ControllerId) -> Vec<Item> {
     if skews.values().all(|skew| *skew == ClockSkew::default()) {
         return Vec::new();

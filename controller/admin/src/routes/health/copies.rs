@@ -15,8 +15,8 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(HealthCode::ReplicasCopying, items)]
 }
 
-/// Describes what is left to copy. Returns `None` if so little is left that one fetch will bring
-/// it.
+/// Describes how much data is left to copy, and how long that will take. Returns `None` if less
+/// than 1 MiB is left, because a single fetch will copy that much.
 fn describe(report: &CopyReport) -> Option<String> {
     let size = match report.remaining_bytes / MIB {
         0 => return None,

@@ -17,8 +17,8 @@ pub(super) fn findings(impairments: &Impairments, voters: &[Checked]) -> [Findin
     let short = brokers.chain(controllers).filter(|(_, disk)| disk.is_low);
     let (full, low): (Vec<_>, Vec<_>) = short.partition(|(_, disk)| disk.is_full);
     let slow = impairments.slow_disks().map(|(id, disk)| {
-        // Show the median sync time only if it is slow. A disk that has just hung has either no
-        // median yet, or the median of its earlier, faster syncs.
+        // Show the median sync time only if it is slow. If the disk has only just hung, the median
+        // is missing or still reflects the fast syncs from before the hang.
         let slow_ms = disk.sync_ms.filter(|ms| *ms >= SLOW_SYNC_MS);
         let time = slow_ms.map_or("seconds".to_owned(), |ms| format!("{ms} ms"));
         Item::broker(id).detail(format!("{} (syncs take {time})", disk.path))

@@ -60,7 +60,8 @@ impl Item {
         }
     }
 
-    /// An item that names no topic, group or transactional id.
+    /// Creates an item that every caller may see. Its text must not name a topic, group or
+    /// transactional id.
     pub(super) fn cluster(text: impl Into<String>) -> Self {
         Self::new(Subject::Cluster, text)
     }
@@ -95,8 +96,8 @@ impl Item {
         Self::new(Subject::Topic(topic.to_owned()), format!("{topic}-{index}"))
     }
 
-    /// Creates an item whose text may name any topic, as a file path does. Only callers who may
-    /// describe every topic see the item.
+    /// Creates an item whose text may contain any topic's name, for example in a file path. The
+    /// item is shown only to callers who may describe every topic.
     pub(super) fn any_topic(text: impl Into<String>) -> Self {
         Self::new(Subject::AnyTopic, text)
     }
@@ -110,7 +111,8 @@ impl Item {
         Self::new(Subject::GroupInTopic { group, topic }, text)
     }
 
-    /// Appends a space and `detail`, which must name no other topic, group or transactional id.
+    /// Appends a space and `detail` to the item's text. Permissions are checked only for the item's
+    /// subject, so `detail` must not name any other topic, group or transactional id.
     pub(super) fn detail(mut self, detail: impl Display) -> Self {
         self.text = format!("{} {detail}", self.text);
         self
@@ -172,8 +174,8 @@ impl Finding {
         self
     }
 
-    /// Appends text to the remedy. `advise` builds the text from the sample of items that the
-    /// caller may see, which may be empty.
+    /// Sets a function that builds extra text for the remedy. The function receives a sample of the
+    /// items that the caller may see. The sample may be empty.
     pub(super) fn advise(
         mut self,
         advise: impl Fn(&[Item]) -> String + Send + Sync + 'static,
@@ -182,7 +184,8 @@ impl Finding {
         self
     }
 
-    /// Turns this finding into a note that raises no alert, for a case that harms nobody yet.
+    /// Turns this finding into a note that raises no alert. Use this for a condition that does no
+    /// harm yet.
     pub(super) fn informational(mut self) -> Self {
         self.severity = Severity::Info;
         self
@@ -202,9 +205,10 @@ impl Finding {
             .collect()
     }
 
-    /// Returns the root cause among the `earlier` findings. If this finding names nodes, the
-    /// earlier findings must account for all of those nodes, so that a second fault is not hidden
-    /// beneath the first.
+    /// Returns this finding's root cause, if it is among the `earlier` findings.
+    ///
+    /// If this finding names nodes, its causes together must name all of those nodes. Otherwise an
+    /// unrelated fault on another node would be reported as a mere consequence.
     fn root_cause(&self, earlier: &[Self]) -> Option<HealthCode> {
         let (nodes, possible) = (self.nodes(), self.code.definition().causes);
         let causes = earlier.iter().filter(|cause| {
@@ -221,8 +225,9 @@ impl Finding {
     }
 }
 
-/// Drops the empty findings, and sorts the rest in the order of the table of health codes, with
-/// each cause followed by its consequences.
+/// Drops the findings that have no items, and sorts the remaining findings for the report. They
+/// follow the order of the table of health codes, except that consequences come right after their
+/// cause.
 pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(findings.into_iter().filter(|finding| finding.count > 0));
     findings.sort_by_key(|finding| finding.code);

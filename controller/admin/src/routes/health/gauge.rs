@@ -35,8 +35,9 @@ struct Count {
 }
 
 impl HealthGauge {
-    /// On the active controller, returns a count for every health code. A standby controller knows
-    /// only whether it is cut off from the quorum.
+    /// Returns the number of affected resources for each health code. A standby controller can
+    /// report only the code `NotAVoter`, because all it knows is whether it is cut off from the
+    /// quorum.
     pub(crate) async fn read(&self, admin: &Admin) -> Counts {
         if !admin.active.may_decide() {
             if admin.quorum.status().leader.is_some() {

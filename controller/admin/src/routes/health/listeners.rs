@@ -1,4 +1,5 @@
-//! Reports listeners that are at their connection limit, or let nobody log in.
+//! Reports listeners that have reached their connection limit, and listeners that refuse every
+//! login.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +10,8 @@ use kuorum_protocol::BrokerId;
 use super::Context;
 use super::finding::{Finding, Item};
 
-/// The minimum number of refused logins that is reported. Fewer may be just one person's typing
-/// errors.
+/// A listener is reported only after this many refused logins. Fewer refusals may just be one
+/// person mistyping a password.
 const MIN_REFUSALS: u64 = 5;
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
@@ -50,8 +51,9 @@ fn login_problem(
     if listener.logins != Some(0) {
         return None;
     }
-    // A missing issuer certificate is not a fault if the same listener accepts logins without one
-    // on some broker. The trust store may contain the clients' own certificates instead.
+    // A trust store without a CA certificate can be valid, because it may contain the clients' own
+    // certificates. Do not report it if the same listener on any broker has accepted logins with
+    // such a trust store.
     let works_without_issuer = |(_, other): &(BrokerId, ListenerReport)| {
         other.name == listener.name && other.lacks_issuer && other.logins > Some(0)
     };
@@ -63,8 +65,9 @@ fn login_problem(
     if refused < MIN_REFUSALS {
         return None;
     }
-    // The listener is at fault only if another broker would accept the refused clients. A broker of
-    // an older release does not report which clients it refused, so it is never blamed.
+    // The listener is at fault only if another broker would accept the clients that it refused.
+    // Brokers of older releases do not report which clients they refused, so their listeners never
+    // count as at fault.
     let refusals = (listener.recent_logins.as_ref()).map_or(&[][..], |recent| &recent.refusals);
     let is_at_fault = all.iter().any(|(_, other)| {
         other.name == listener.name && other.logins != Some(0) && would_accept(other, refusals)
@@ -76,14 +79,15 @@ fn login_problem(
     Some((code, format!("{refused} refused")))
 }
 
-/// Whether `listener`, which has had successful logins, would probably accept some of the clients
-/// in another listener's `refusals`.
+/// Whether `listener` would probably accept some of the clients that another broker refused.
+/// `refusals` comes from that other broker. The caller has checked that `listener` accepts logins.
 fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
     let (outdated, others): (Vec<_>, Vec<_>) =
         (refusals.iter()).partition(|refusal| refusal.kind == RefusalKind::Outdated);
     let Some(recent) = &listener.recent_logins else {
-        // A broker of an older release reports only how many logins it refused. If it refused any,
-        // assume that it refuses one of these clients too, and require a second client as proof.
+        // This broker runs an older release, which reports a count of refused logins but not the
+        // clients. If the count is nonzero, assume that this broker refused one of the clients in
+        // `refusals` too. At least two distinct clients are then required.
         return clients(others.into_iter()) > usize::from(listener.refused_logins > 0);
     };
     let is_accepted = |refusal: &&LoginRefusal| {
@@ -91,8 +95,8 @@ fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
             refusal.kind == RefusalKind::Unnamed || recent.users.contains(&refusal.client);
         is_known && !recent.refusals.contains(refusal)
     };
-    // One user with an outdated password or token proves nothing, because the password may have
-    // changed since that user's last login. Two such users are needed.
+    // For a wrong password or an expired token, require at least two users. A single user proves
+    // nothing, because the password may have changed since that user last logged in successfully.
     others.iter().any(is_accepted) || clients(outdated.into_iter().filter(is_accepted)) > 1
 }
 

@@ -29,8 +29,10 @@ const CODES: [(HealthCode, &[&str]); 9] = [
     (HealthCode::MirrorOpening, &[status::NOT_OPEN]),
 ];
 
-/// Returns the health findings about mirrors. A standby controller returns none: only the active
-/// controller knows the mirrors' state, and a standby's own report is unhealthy anyway.
+/// Returns the health findings about mirrors.
+///
+/// A standby controller returns no findings, because only the active controller knows the mirrors'
+/// state. This hides nothing: a health report that a standby builds itself is always unhealthy.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,

@@ -106,8 +106,8 @@ pub(crate) async fn get(
 async fn examine(admin: &Admin) -> Vec<Finding> {
     let was_active = admin.active.may_decide();
     let findings = Box::pin(run_checks(admin)).await;
-    // This controller became active during the checks, so run them again. They used the image from
-    // before the election, which after a restart may even be empty.
+    // If this controller became active during the checks, run the checks again. The first run used
+    // the metadata image from before the election, and after a restart that image may be empty.
     if !was_active && admin.active.may_decide() {
         unconfirmed_brokers::wait_for_contact(admin).await;
         return Box::pin(run_checks(admin)).await;
@@ -133,7 +133,8 @@ async fn run_checks(admin: &Admin) -> Vec<Finding> {
     );
     findings.extend(voters::problems(admin, &voters));
     findings.extend(voter_directories::findings(&voters));
-    // A controller outside the quorum has stale metadata or none, so its other checks mean nothing.
+    // A controller outside the quorum has stale or no metadata, so its other findings are
+    // unreliable. Report only that it is not a voter.
     let is_excluded = |it: &Finding| it.code == HealthCode::NotAVoter && it.count > 0;
     if findings.iter().any(is_excluded) {
         findings.retain(is_excluded);

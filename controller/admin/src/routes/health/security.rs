@@ -19,8 +19,8 @@ use crate::Admin;
 const TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
-/// Asks every controller for a report on its listeners, certificates and authorizer. Another check
-/// reports the controllers that do not answer.
+/// Asks every controller for a report on its listeners, certificates and authorizer. Controllers
+/// that do not answer are skipped, because a separate health check reports them.
 pub(super) async fn controller_reports(admin: &Admin) -> Vec<(String, SecurityReport)> {
     let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
     let voters = admin.quorum.status().voters.into_iter();

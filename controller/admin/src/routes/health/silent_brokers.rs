@@ -22,9 +22,9 @@ pub(super) fn finding(brokers: &HealthReports) -> Finding {
             without_groups.push(Item::broker(*id).detail("(missing: groups)"));
         }
     }
-    // If only the brokers' findings about groups are missing, report a note instead of a problem.
-    // Findings about consumer groups are only notes themselves, and share groups in an unknown
-    // state have their own health code.
+    // If the brokers' reports lack only the part about groups, report a note instead of a problem.
+    // That part cannot hide a problem: findings about consumer groups are only notes, and a
+    // separate health code covers share groups whose state is unknown.
     match items.is_empty() {
         true => Finding::new(HealthCode::BrokersNotInspected, without_groups).informational(),
         false => Finding::new(

@@ -113,8 +113,9 @@ fn add_loss(election: &mut UncleanElection, event: &Event) {
             election.lost_records = election.lost_end_offset.map(|end| end - diverged);
         }
         EventKind::SalvageSetAside { item, .. } if !election.salvage.contains(item) => {
-            // `item` names a saved copy of truncated records. Skip it if its leader epoch is later
-            // than this unclean election's, because a later, clean election caused that truncation.
+            // `item` identifies a saved copy of truncated records. If the copy's leader epoch is
+            // later than this unclean election's epoch, a later clean election caused the
+            // truncation. The copy then does not belong to this incident.
             let is_later = |id: ItemId| id.unclean_epoch.0 > election.leader_epoch;
             if !item.parse().is_ok_and(is_later) {
                 election.salvage.push(item.clone());

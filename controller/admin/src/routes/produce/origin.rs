@@ -1,8 +1,8 @@
 //! Finds the partition that a resent record came from.
 //!
-//! The record's producer may not have used Java's partitioner, so the key does not determine the
-//! partition. In another partition, the record would be out of order with the other records of its
-//! key, and a consumer that compares offsets could drop it.
+//! The partition cannot be computed from the key, because the original producer may not have used
+//! Java's partitioner. Resending to a different partition would break the order of the key's
+//! records, and a consumer that compares offsets could drop the record.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,8 +20,8 @@ const HEADERS: [(&str, bool); 5] = [
     ("__kuorum.errors.", false),
 ];
 
-/// Returns the partition of the topic `target` that `record` originally came from. The record is
-/// now in the topic `source`.
+/// Returns the partition of the topic `target` in which `record` was originally written. `source`
+/// is the topic that the record was just read from, such as a dead-letter topic.
 pub(super) fn partition_in(
     target: &str,
     source: &str,

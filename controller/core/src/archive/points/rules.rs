@@ -55,8 +55,8 @@ fn archived(image: &MetadataImage) -> impl Iterator<Item = &TopicImage> {
     topics.filter(|topic| image.topic_archive(&topic.name).enabled)
 }
 
-/// Whether a restore point may use the last archived contents of this topic's offline partitions,
-/// instead of waiting for the partitions to come online.
+/// Whether a restore point can be taken while partitions of this topic are offline. If so, the
+/// point uses the last archived contents of those partitions instead of waiting for them.
 fn may_be_older(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.supports_refills() && !is_internal_topic(&topic.name)
 }
@@ -75,9 +75,9 @@ pub fn offline(image: &MetadataImage) -> BTreeMap<Key, String> {
     offline
 }
 
-/// Returns the contents of the `offline` partitions in the `newest` restore point. If that point
-/// lacks a partition, as it does just after the topic was restored, the partition's archived chunks
-/// are used instead.
+/// Returns the last archived contents of the `offline` partitions, taken from the `newest` restore
+/// point. That point may lack a partition, for example just after the topic was restored. The
+/// partition's archived chunks are then used instead.
 pub fn last_contents(
     image: &MetadataImage,
     offline: &BTreeMap<Key, String>,

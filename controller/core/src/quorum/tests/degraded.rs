@@ -162,8 +162,8 @@ fn outlasts_slow_syncs(slow_followers: usize) -> bool {
     })
 }
 
-/// On slow shared storage, a leader that gave up its lease could not be replaced, because no
-/// election could finish.
+/// If all controllers share slow storage, no election can finish in time. The leader must then keep
+/// its lease, because nobody could replace it.
 #[test]
 fn a_slow_leader_stays_unless_the_others_could_elect_a_faster_one() {
     assert_eq!([0, 1, 2].map(outlasts_slow_syncs), [false, true, true]);

@@ -228,8 +228,8 @@ async fn a_lone_founder_is_not_stopped_by_its_own_requests() {
         let mut members = Members::new(1, &config);
         members.network.delay(delay_ms * SECOND / 1000);
         members.start_empty(1).await;
-        // Bootstrap while the identity request that the controller sends to itself at startup is in
-        // flight.
+        // At startup, the controller sends an identity request to itself. Bootstrap the quorum
+        // while that request is in flight.
         members.clock.sleep(SECOND / 200).await;
         members.quorum(1).bootstrap(voters.clone().into()).await;
         members.clock.sleep(5 * SECOND).await;

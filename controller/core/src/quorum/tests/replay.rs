@@ -1,7 +1,9 @@
-//! Replaying the log after a restart, and sending it to brokers, must not block the tokio runtimes.
+//! Tests that the controller does not block its tokio runtimes while it replays the metadata log
+//! after a restart, or while it sends that log to brokers.
 //!
-//! After a restart of the whole cluster, the new active controller sends every broker the whole
-//! log. If it answered no link checks meanwhile, the other controllers would depose it.
+//! After a restart of the whole cluster, the new active controller sends the whole log to every
+//! broker. It must keep answering link checks meanwhile, or the other controllers will elect a new
+//! leader.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -91,8 +93,8 @@ async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
         let published = machine.published();
         (0..).find(|offset| matches!(published.next(*offset, 1), Next::Entries(..)))
     };
-    // Columns: the time between entries, and the first of the 2,500 entries that a broker can still
-    // fetch.
+    // Columns: the time between two of the 2,500 entries, and the expected offset of the oldest
+    // entry that is still kept in memory for brokers to fetch.
     for (interval_ms, expected) in [(1, 0), (60_000, 1_500)] {
         let (mut running, mut restarted) = (machine(), machine());
         for entry in topics(2_500, interval_ms) {
