@@ -50,8 +50,9 @@ pub const FEATURES: [Feature; 4] = [
     },
 ];
 
-/// Kafka's features for behaviour that Kuorum cannot turn off. Clients see them at level 1. They are
-/// not stored, so they do not prevent a rollback.
+/// Kafka feature flags for behaviour that is always on in Kuorum. Clients see each of these
+/// features at level 1. The levels are not stored in the metadata, so they do not prevent a
+/// rollback to an older release.
 pub const ALWAYS_ON: [&str; 3] = [
     "eligible.leader.replicas.version",
     "group.version",
@@ -65,8 +66,8 @@ pub fn supported() -> BTreeMap<String, i16> {
         .collect()
 }
 
-/// Checks that this build supports the finalized feature levels. The error is the message to exit
-/// with.
+/// Checks that this build supports the cluster's finalized feature levels. If not, returns a
+/// message that the process should print before it exits.
 pub fn check_supported(image: &MetadataImage) -> Result<(), String> {
     let level = |feature: &Feature| image.feature(feature.name);
     match FEATURES

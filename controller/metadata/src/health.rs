@@ -47,8 +47,8 @@ pub struct Definition {
     /// the dedicated alert is pending or firing, the general health alert stays silent for this
     /// code.
     pub alert: Option<&'static str>,
-    /// The possible causes of this code. A finding is reported as their consequence only if their
-    /// findings together cover every node that it names.
+    /// The health codes that can cause this code. A finding with this code is reported as a
+    /// consequence only if every node that it names is also named by one of the causes.
     pub causes: &'static [HealthCode],
 }
 

@@ -121,8 +121,8 @@ pub enum MetadataRecord {
         epoch: ControllerEpoch,
         controller_id: u64,
     },
-    /// Marks its log entry as one of the `count` entries into which a large batch of records was
-    /// split, and comes first in that entry. See `kuorum_rules::parts`. Needs `kuorum.version` 3.
+    /// The first record of a log entry that holds one part of a large batch. The batch was split
+    /// into `count` entries. See `kuorum_rules::parts`. Needs `kuorum.version` 3.
     Part { index: usize, count: usize },
     /// Registers a broker, initially fenced.
     RegisterBroker(RegisterBroker),
@@ -579,7 +579,7 @@ pub enum ConfigResource {
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
-    /// The setting values that are in effect from the config files of all nodes. See
+    /// The effective settings that come from the nodes' config files. See
     /// `kuorum_rules::config_files`.
     ControllerFile,
     /// One group's override. Needs `kuorum.version` 1.

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The quorum setting that names the restore point from which the whole cluster was restored.
 pub const RESTORED_POINT: &str = "restored.point";
 
-/// The key of the quorum setting that stores the highest sequence number a restore point may have.
-/// The value is raised before each restore point is written, so a point with a higher number must
-/// come from metadata that this cluster has since lost.
+/// The key of the quorum setting that stores the highest sequence number reserved for a restore
+/// point. A number is reserved before its restore point is written. So if the archive has a point
+/// with a higher number, this cluster must have lost some of its metadata.
 pub const POINT_SEQUENCE: &str = "archive.point.sequence";
 /// The key of the quorum setting that records the last time topics were deleted without a complete
 /// restore point.
@@ -42,9 +42,9 @@ pub struct TopicRestore {
     pub notes: Vec<String>,
     /// What could not be restored.
     pub missing: Vec<String>,
-    /// Whether the restore is to be completed: replicas download the records that the topic's
-    /// settings keep on local disk, and objects in an earlier cluster's archive are copied into
-    /// this cluster's archive. Needs `kuorum.version` 5.
+    /// Whether the restored data is copied back from the archive. If so, replicas download the
+    /// records that the topic's settings keep on local disk. Objects in an earlier cluster's
+    /// archive are also copied into this cluster's archive. Needs `kuorum.version` 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refills: bool,
 }

@@ -209,9 +209,9 @@ pub struct HeartbeatRequest {
     /// Older brokers omit this field, and older controllers ignore it.
     #[serde(default)]
     pub condition: condition::Condition,
-    /// The broker's report on the partitions whose `acks=1` writes it delays for a planned change
-    /// of leader. Brokers of older releases omit this field, and planned changes do not wait for
-    /// them.
+    /// Reports which followers have caught up, for each partition in which this broker is delaying
+    /// `acks=1` writes before a planned change of leader. Brokers of older releases omit this
+    /// field, and the controller then changes the leader without waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<hold::HoldReport>,
 }
@@ -256,9 +256,11 @@ pub struct AlterPartition {
     /// it, or −1 if that is unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
-    /// The leader's high watermark. The leader sends it only if no follower is receiving its
-    /// records, and the controller may then replace the leader. Release 0.5.0 sends the field with
-    /// every proposed ISR change. Earlier releases neither send nor read it.
+    /// The leader's high watermark. The leader sets this field only if no follower is receiving its
+    /// records. The controller may then replace the leader instead of shrinking the ISR.
+    ///
+    /// Release 0.5.0 sends the field with every proposed ISR change. Earlier releases neither send
+    /// nor read it.
     #[serde(default)]
     pub high_watermark: Option<Offset>,
 }

@@ -18,9 +18,9 @@ pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 /// The rate that applies while the balancer moves replicas, unless an operator has set one.
 pub const BALANCER_RATE: &str = "balancer.throttled.rate";
 
-/// Returns a broker's replication throttle. `name` is the leader or the follower rate setting. A
-/// rate set by an operator takes precedence. Otherwise, `balancer.throttled.rate` applies while any
-/// balancer move is running.
+/// Returns a broker's replication throttle. `name` is [`LEADER_RATE`] or [`FOLLOWER_RATE`]. A rate
+/// set by an operator takes precedence. Otherwise, `balancer.throttled.rate` applies while the
+/// balancer is moving any replica.
 pub fn rate(image: &MetadataImage, broker: BrokerId, name: &str) -> i64 {
     match image.broker_number(broker, name) {
         i64::MAX if image.balancer_moves().next().is_some() => image.cluster_number(BALANCER_RATE),

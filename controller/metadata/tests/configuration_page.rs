@@ -213,8 +213,8 @@ fn keys() -> impl Iterator<Item = &'static ConfigKey> {
         .chain(&*group::INTERNAL_KEYS)
 }
 
-/// Returns why `key` has no effect, or `None` if it has one. A cluster key that supplies the default
-/// of a topic key without effect has no effect either.
+/// Returns the reason why `key` has no effect in Kuorum, or `None` if it does have an effect. If
+/// `key` only supplies the default of a topic key, the answer for that topic key is returned.
 fn why_no_effect(key: &ConfigKey) -> Option<&'static str> {
     let topic_key =
         topic_keys().find(|it| it.synonyms.iter().any(|synonym| synonym.name == key.name));

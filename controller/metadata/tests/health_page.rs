@@ -227,7 +227,8 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
     HealthCode::ALL.iter().map(|code| code.definition())
 }
 
-/// Returns the alert that fires for a code of this severity if the code has no alert of its own.
+/// Returns the general alert for this severity. It fires for health codes that have no dedicated
+/// alert.
 fn general_alert(severity: Severity) -> Option<&'static str> {
     match severity {
         Severity::Critical | Severity::Warning => Some("KuorumHealthProblem"),
@@ -243,7 +244,8 @@ fn rule(alert: &str) -> &'static str {
     found.unwrap_or_else(|| panic!("alerts.yml lacks {alert}"))
 }
 
-/// Turns the paths of pages into links, and wraps the paragraph.
+/// Formats `text` as a Markdown paragraph: turns paths of documentation pages into links, and wraps
+/// the lines.
 fn paragraph(text: &str) -> String {
     let (mut wrapped, mut column) = (String::new(), 0);
     for word in text.split(' ') {

@@ -1,12 +1,12 @@
-//! Handles a partition whose only replica is on a broker that starts without the replica's log
-//! directory, as when a volume is not mounted.
+//! Handles a broker that starts without one of its log directories, for example because a volume is
+//! not mounted. This module covers the partitions whose only replica is in that directory.
 //!
 //! The replica leaves the ISR like any other replica that has lost its log. But the partition keeps
 //! the directory's id in the metadata, and so [awaits](PartitionImage::awaited_directory) the
 //! directory's return.
 //!
-//! Invariant: every leader election ends the wait. A directory that returns during the wait
-//! therefore has every record that was ever acknowledged.
+//! Invariant: every leader election ends the wait, so nothing is written while the partition waits.
+//! If the directory returns during the wait, it therefore still has every acknowledged record.
 
 use kuorum_metadata::image::{BrokerImage, PartitionImage};
 use kuorum_metadata::log_state::LogState;
@@ -14,7 +14,8 @@ use kuorum_metadata::record::PartitionChange;
 use kuorum_metadata::rpc::RegisterRequest;
 use kuorum_protocol::{DirectoryId, PartitionIndex, TopicId};
 
-/// Whether the partition is waiting for its sole replica's log directory after this registration.
+/// Whether the partition must wait for a missing log directory. That is the case if the partition's
+/// only replica had a complete log, and its broker now registers without that log's directory.
 #[cfg_attr(feature = "mutations", without(AbsentDirectoryIsForgotten => false))]
 pub(crate) fn is_awaited(partition: &PartitionImage, request: &RegisterRequest) -> bool {
     let id = request.broker_id;
@@ -26,7 +27,7 @@ pub(crate) fn is_awaited(partition: &PartitionImage, request: &RegisterRequest) 
 }
 
 /// Ends the partition's wait for its log directory, if the broker registers with that directory
-/// again. The replica rejoins the ISR if the `state` of its log shows no loss. `known` is the
+/// again. The replica rejoins the ISR if `state` shows that its log is intact. `known` is the
 /// broker's previous registration.
 pub(crate) fn returned(
     (topic_id, index): (TopicId, PartitionIndex),
@@ -39,8 +40,9 @@ pub(crate) fn returned(
     if !request.directories.contains(&directory) {
         return None;
     }
-    // Check the broker's previous registration for the directory, because a controller of an older
-    // release may have recorded the broker's new directory while the partition was waiting.
+    // Confirm that the directory really was missing from the broker's previous registration. While
+    // the partition was waiting, a controller of an older release may have overwritten the awaited
+    // directory's id with the id of the broker's new directory.
     let was_absent = known.is_some_and(|known| !known.directories.contains(&directory));
     let change =
         |cause| PartitionChange::of(topic_id, index, partition.partition_epoch.next(), cause);
@@ -62,8 +64,9 @@ fn is_complete(was_absent: bool, state: LogState) -> bool {
     was_absent && state == LogState::Intact
 }
 
-/// Returns the directories to record with an election that ends the wait for a directory. The new
-/// leader serves the log that it has now, and later reports which directory holds that log.
+/// Returns the partition's new `directories` after an election, or `None` if the partition was not
+/// waiting for a log directory. The directory is reset to unknown: the new leader serves whatever
+/// log it has now, and later reports which directory holds that log.
 pub(crate) fn after_election(partition: &PartitionImage) -> Option<Vec<DirectoryId>> {
     let awaited = partition.awaited_directory();
     awaited.map(|_| vec![DirectoryId::ZERO])

@@ -29,15 +29,16 @@ pub fn locate(image: &MetadataImage, prefix: &str, url: Option<&str>) -> Vec<Met
     }))
 }
 
-/// Records that a restore point with this `sequence` number may exist from now on.
+/// Returns the metadata record that reserves this `sequence` number for a restore point. The record
+/// must be committed before the restore point is written.
 pub fn reserve_point(image: &MetadataImage, sequence: u64) -> Vec<MetadataRecord> {
     let is_new = image.supports_refills() && image.point_sequence() != Some(sequence);
     let record = || MetadataRecord::quorum_setting(POINT_SEQUENCE, sequence.to_string());
     Vec::from_iter(is_new.then(record))
 }
 
-/// Returns the records that tell the event history and the health report that `topics` were deleted
-/// without a complete restore point.
+/// Returns the metadata records that note that `topics` were deleted without a complete restore
+/// point. The note appears in the event history and in the health report.
 pub fn note_unsaved_deletion(
     image: &MetadataImage,
     topics: Vec<String>,

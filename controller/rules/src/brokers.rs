@@ -188,8 +188,9 @@ fn revoke_roles(
         let config = ElectionConfig::of(image, topic, partition);
         let mut elected = election::elect(&before, eligibility, config);
         if partition.leader != Some(id) {
-            // Another replica is the leader, and may be draining. This follower's restart must not
-            // move the leadership before the new leader has caught up.
+            // The restarting broker is only a follower, but this election may still replace the
+            // leader, for example because the leader is draining. Delay that change until the new
+            // leader has caught up.
             let (key, states) = ((topic.id, index), (&**partition, &before));
             let (min_isr, planned) = (config.min_isr, elected.clone());
             elected =
@@ -454,9 +455,10 @@ pub fn unregister(
     }
 }
 
-/// Starts or stops draining a broker. A draining broker hands over its leaderships but stays in
-/// sync. Leadership moves only within the ISR, so the broker keeps a partition until another ISR
-/// member can lead the partition and has the records that were acknowledged with `acks=1`.
+/// Starts or stops draining a broker. A draining broker gives up its leaderships but stays in sync.
+///
+/// The broker keeps leading a partition until another ISR member can take over. That member must
+/// also have every record that was acknowledged with `acks=1`.
 pub fn drain(
     image: &MetadataImage,
     soft: &Heartbeats,

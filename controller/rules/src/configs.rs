@@ -134,7 +134,8 @@ fn check_cross_key_constraints(
     Ok(())
 }
 
-/// Refuses a change after which no client could connect, not even to undo the change.
+/// Refuses a connection limit that would lock out all clients. Nobody could then connect to undo
+/// the change.
 fn check_connection_limit(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -309,12 +310,12 @@ fn replaced(
     Ok(wanted)
 }
 
-/// Returns the cluster defaults to keep although an AlterConfigs request omits them. These are the
-/// settings that Kafka cannot set dynamically, so a tool written for Kafka does not know that it
-/// must repeat them.
+/// Returns the cluster defaults that survive an AlterConfigs request although the request omits
+/// them. These are the settings that Kafka cannot set dynamically. A tool written for Kafka does
+/// not know that it must repeat them in the request.
 ///
-/// A request that names only such settings is refused if it would remove other defaults. Kafka
-/// always refuses that request, so the sender cannot be expecting any default to be removed.
+/// Returns an error if the request names only such settings and would remove other defaults. Kafka
+/// always refuses such a request, so the sender does not expect it to remove anything.
 fn kept_defaults(image: &MetadataImage, values: &[(String, Option<String>)]) -> Wanted {
     let keys = values.iter().filter_map(|(name, _)| cluster_key(name));
     let named: Vec<&str> = keys.map(|key| key.name).collect();

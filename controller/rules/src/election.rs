@@ -30,9 +30,9 @@ pub enum Eligibility {
     Active,
     /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
-    /// The broker is active, but this replica has an [`Impairment`] or could not commit as the
-    /// leader, or the broker is slow to apply the metadata. An election prefers even a replica on a
-    /// draining broker to this replica.
+    /// The broker is active, but this replica is a poor choice as leader. Either the replica has an
+    /// [`Impairment`], or it could not commit records when it was the leader, or its broker is slow
+    /// to apply the metadata. Even a replica on a draining broker ranks higher.
     Impaired,
     /// Like `Impaired`, but followers cannot catch up with this replica, so it also yields to
     /// members of the ELR.
@@ -192,9 +192,11 @@ pub fn elect(
     unchanged(None)
 }
 
-/// Returns a partition's leader if replacing that leader is a planned change. A planned change
-/// waits until the successor has the records that were acknowledged with `acks=1`. A leader that is
-/// gone or impaired is replaced at once, because its followers may never get those records.
+/// Returns the partition's leader if the controller must wait before replacing that leader. The
+/// wait lasts until the successor has every record that was acknowledged with `acks=1`.
+///
+/// Returns `None` for a leader that is down or impaired. Such a leader is replaced at once, because
+/// its followers may never receive those records.
 pub(super) fn awaited_leader(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -209,8 +211,8 @@ pub(super) fn awaited_leader(
     })
 }
 
-/// Whether `successor` can replace the partition's leader now, without waiting any longer for the
-/// leader to report that `successor` has caught up.
+/// Whether `successor` can become the partition's leader now. That is the case if the current
+/// leader has reported that `successor` has caught up, or if no such report is needed.
 pub(super) fn may_take_over(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -219,9 +221,9 @@ pub(super) fn may_take_over(
     successor: BrokerId,
 ) -> bool {
     awaited_leader(image, soft, key, partition).is_none_or(|leader| {
-        // A leader that is stuck on old metadata may never learn its new leader epoch, so its
-        // report counts even with an old epoch. Replacing that leader is the only way to make the
-        // partition available.
+        // The leader's report of caught-up followers must normally be for the current leader epoch.
+        // Accept an older epoch if the leader's metadata is lagging, because it may never learn the
+        // current epoch. The partition then stays unavailable until that leader is replaced.
         let named = soft.holds.successors(leader, key).filter(|named| {
             named.leader_epoch == partition.leader_epoch || soft.impairments().lags_metadata(leader)
         });
@@ -527,8 +529,9 @@ pub fn candidacy(
     }
 }
 
-/// Returns a replica's eligibility for leadership, like [`candidacy`], but assumes that the
-/// replica's log is complete, and ignores whether it has stalled as leader.
+/// Returns a replica's eligibility for leadership. Unlike [`candidacy`], this assumes that the
+/// replica's log is complete, and ignores whether the replica once lost its leadership because it
+/// could not commit records.
 pub(super) fn rank(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -551,8 +554,8 @@ pub(super) fn rank(
         {
             Eligibility::Suspect
         }
-        // Avoid electing a broker that is slow to apply the metadata, because it would learn late
-        // that it leads. The current leader is exempt, because it already knows.
+        // Avoid electing a broker that is slow to apply the metadata, because it would take long to
+        // notice that it has become the leader. This does not apply to the current leader.
         None if partition.leader != Some(replica) && soft.impairments().lags_metadata(replica) => {
             Eligibility::Impaired
         }
@@ -560,7 +563,8 @@ pub(super) fn rank(
     }
 }
 
-/// Returns the [`candidacy`] of each of a partition's replicas, by the brokers' current state.
+/// Returns a function that gives the [`candidacy`] of any replica of the partition, based on the
+/// current state of the brokers.
 pub(super) fn candidacies<'a>(
     image: &'a MetadataImage,
     soft: &'a Heartbeats,

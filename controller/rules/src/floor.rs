@@ -75,7 +75,8 @@ pub(super) fn check_changes(
     }
     let mut changed = image.clone();
     changed.apply_records(image.offset(), changes);
-    // No topic has the empty name, so looking up that name returns the defaults.
+    // When the cluster defaults are changed, there is no topic. Use the empty name in that case: no
+    // topic has that name, so the lookup returns the defaults.
     let subject = topic.unwrap_or_default();
     let checked = SETTINGS.into_iter().try_for_each(|name| {
         let [before, after] = [image, &changed].map(|image| {
@@ -94,8 +95,8 @@ pub(super) fn check_changes(
 fn check_replica_count(image: &MetadataImage, replicas: usize) -> Result<(), String> {
     let replicas = replicas.to_string();
     check(image, REPLICAS, &replicas)?;
-    // The effective `min.insync.replicas` is capped at the number of replicas, so that number must
-    // meet the minimum for `min.insync.replicas` too.
+    // A topic's effective `min.insync.replicas` is capped at its number of replicas. So the number
+    // of replicas must also satisfy `topic.floor.min.insync.replicas`.
     check(image, MIN_ISR, &replicas).map_err(|why| format!("with {replicas} replica(s), {why}"))
 }
 
@@ -112,8 +113,9 @@ fn check(image: &MetadataImage, name: &str, value: &str) -> Result<(), String> {
 }
 
 /// Turns a failed check into a refusal, unless `topic` is exempt from the `topic.floor.*` minimums.
-/// A `topic` of `None` stands for the cluster's defaults. Any topic may inherit the defaults, so
-/// they are exempt only if every topic name is exempt.
+///
+/// If `topic` is `None`, the check was for the cluster defaults. Any topic may inherit those
+/// defaults, so they are exempt only if the exemption covers all topic names.
 fn unless_exempt(
     image: &MetadataImage,
     topic: Option<&str>,

@@ -1,10 +1,10 @@
 //! Planned changes of leader: preferred elections, drains, shutdowns and reassignments. The
-//! controller asks the leader to hold (delay) `acks=1` writes, and changes the leader once the
-//! leader reports that its successor has caught up.
+//! controller first asks the leader to hold (delay) `acks=1` writes. It changes the leader only
+//! after the leader reports that the successor has caught up.
 //!
 //! Invariant: whenever `election::await_successor` delays a change of leader, the leader is asked
-//! to hold writes. To guarantee this, the partitions to hold are found by running the same election
-//! rules as if no change had to wait.
+//! to hold writes. To guarantee this, the controller finds the partitions to hold by simulating the
+//! same elections with the waiting turned off.
 
 use std::collections::BTreeSet;
 
@@ -61,8 +61,8 @@ impl PendingCommand {
         });
         let pending = Self {
             changes: changes.collect(),
-            // The leaders must keep delaying writes for longer than the command waits for the new
-            // leaders, even if the controller is busy.
+            // Make the leaders delay writes for twice as long as the command waits. The margin
+            // keeps the delay in effect until the command executes, even if the controller is busy.
             until: now.monotonic + 2 * ELECTION_WAIT,
         };
         for (key, leader, _) in &pending.changes {
@@ -92,9 +92,9 @@ impl PendingCommand {
     }
 }
 
-/// Asks leaders to delay `acks=1` writes in every partition whose leadership a drain, a shutdown or
-/// a reassignment is waiting to move. Call this whenever [`tick`](super::tick::tick) has nothing
-/// left to decide.
+/// Finds every partition in which a drain, a shutdown or a reassignment is waiting to replace the
+/// leader, and asks that leader to delay `acks=1` writes. Call this whenever
+/// [`tick`](super::tick::tick) has nothing left to decide.
 pub fn review_all(image: &MetadataImage, soft: &mut Heartbeats) {
     let brokers = image.brokers().map(|broker| broker.id);
     let active: BTreeSet<BrokerId> = brokers
@@ -120,8 +120,8 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let is_available = |replica: &BrokerId| {
         election::replica_eligibility(image, partition, *replica, of_broker).is_electable()
     };
-    // A leader that is shutting down delays `acks=1` writes even if the only available follower is
-    // outside the ISR, because that follower could not catch up otherwise.
+    // A leader that is shutting down must delay `acks=1` writes even if no available follower is in
+    // the ISR yet. Without the delay, such a follower could not catch up and take over.
     let is_required = match of_broker(leader) {
         Eligibility::Leaving => partition.replicas.iter().any(is_available),
         _ => without_waiting(soft, |soft| {
@@ -134,9 +134,9 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     }
 }
 
-/// Adds two things to the `decision` for a heartbeat: the changes of leader whose new leaders the
-/// heartbeat reports as caught up, and the partitions whose `acks=1` writes the broker must still
-/// delay.
+/// Advances planned changes of leader when a broker's heartbeat arrives. If the heartbeat reports
+/// that a successor has caught up, adds that change of leader to `decision`. Also lists in the
+/// reply the partitions in which the broker must keep delaying `acks=1` writes.
 pub(super) fn advance(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -221,9 +221,9 @@ fn next_change(
     )
 }
 
-/// Returns the records that move leadership from `broker` back to the preferred leaders that have
-/// caught up. An election whose preferred leader has not caught up within [`ELECTION_WAIT`] is
-/// retried after a backoff.
+/// Performs the pending preferred elections for partitions that `broker` leads, and returns their
+/// metadata records. An election takes place once the preferred leader has caught up. If that takes
+/// longer than [`ELECTION_WAIT`], the election is retried after a backoff.
 fn return_leaders(
     image: &MetadataImage,
     soft: &mut Heartbeats,

@@ -1,8 +1,8 @@
 //! Decides what to do about a hung disk, by comparing it with the disks of the other replicas.
 //!
-//! Invariant: a replica on a hung disk loses its leadership or ISR membership only on evidence that
-//! another ISR member's disk syncs in time. An idle disk provides no evidence, so while any disk is
-//! slow, brokers are asked to sync their idle disks.
+//! Invariant: a replica on a hung disk loses its leadership or ISR membership only if another ISR
+//! member's disk is known to sync in time. The speed of an idle disk is unknown, so while any disk
+//! is slow, the controller asks the brokers to sync their idle disks as a test.
 
 use std::collections::BTreeMap;
 
@@ -43,8 +43,8 @@ impl Hangs {
         self.verdicts != earlier || (!earlier.is_empty() && before.as_ref() != Some(statuses))
     }
 
-    /// Returns the verdict on a hung directory, or `None` while the other disks have not shown
-    /// whether they sync in time.
+    /// Decides what to do about a hung directory. Returns `None` if the decision must wait, because
+    /// it is not yet known whether the other disks sync in time.
     #[cfg_attr(feature = "mutations", without(
         HungDiskAlwaysYields => Some(HangVerdict::Dispensable)
     ))]
@@ -54,8 +54,9 @@ impl Hangs {
         broker: BrokerId,
         directory: DirectoryId,
     ) -> Option<HangVerdict> {
-        // A leader of an older release would keep waiting for a hung follower whose directory is
-        // online, so the directory must go offline.
+        // Take the directory offline if any broker runs an older release. As a leader, such a
+        // broker would keep waiting for a hung follower for as long as the follower's directory is
+        // online.
         let is_older =
             |(id, statuses): (&BrokerId, &Statuses)| statuses.is_empty() && image.is_active(*id);
         if self.statuses.iter().any(is_older) {
@@ -98,8 +99,8 @@ impl Hangs {
         partition.isr.iter().filter(is_in_time).count()
     }
 
-    /// Whether `replica` is on a hung disk that stays online, and another ISR member could lead
-    /// instead.
+    /// Whether `replica` should give up its leadership because its disk is hung. This applies if
+    /// the hung directory stays online, and another ISR member has a disk that syncs in time.
     pub(super) fn yields(
         &self,
         image: &MetadataImage,

@@ -55,8 +55,8 @@ struct Contact {
     /// When the broker last contacted this controller. If it has not done so since this controller
     /// became active, the start of its first session.
     last_heard: Monotonic,
-    /// The start of the extra session that the broker was granted after this controller stalled.
-    /// Set only while the broker has sent no heartbeat since.
+    /// After this controller has stalled, the broker gets one extra session timeout, which starts
+    /// at this time. The broker's next heartbeat clears this field.
     extra_session: Option<Monotonic>,
     /// Whether the broker has contacted this controller since this controller became active.
     heard: bool,
@@ -238,9 +238,11 @@ impl Heartbeats {
     }
 
     /// Extends every broker's session by `stall`, the time during which this controller could not
-    /// receive heartbeats. The stall's cause may have stopped the brokers too, so each broker also
-    /// gets a full session timeout, counted from now. A broker gets this extra timeout only once
-    /// between two heartbeats, because repeated stalls would otherwise keep a dead broker unfenced.
+    /// receive heartbeats.
+    ///
+    /// Whatever stalled the controller may have stalled the brokers too, so each broker also gets a
+    /// full session timeout, counted from now. A broker gets this extra timeout only once until its
+    /// next heartbeat. Otherwise repeated stalls would keep a dead broker from being fenced.
     #[cfg_attr(feature = "mutations", without(
         StallGrantsNoSession => after self.brokers.values_mut().for_each(|it| it.extra_session = None)
     ))]
@@ -361,8 +363,8 @@ impl Heartbeats {
         self.restarted.partitions(image).next().is_some()
     }
 
-    /// Returns the state of the partitions whose leaders delay `acks=1` writes for a planned change
-    /// of leader.
+    /// Returns the tracker of holds. In a hold, a leader delays `acks=1` writes before a planned
+    /// change of leader.
     pub fn holds_mut(&mut self) -> &mut Holds {
         &mut self.holds
     }

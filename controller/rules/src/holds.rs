@@ -1,11 +1,14 @@
-//! The active controller's view of holds. In a hold, a partition's leader delays `acks=1` writes
+//! Tracks holds on the active controller. In a hold, a partition's leader delays `acks=1` writes
 //! before a planned change of leader, and reports its successors: the followers that have caught
 //! up.
 //!
 //! Invariant: a reported successor is valid only while the leader is certain to be delaying writes.
-//! That requires three things: the leader's report answered the controller's latest request at the
-//! time, that request is recent, and every later heartbeat reply has repeated the request. Nothing
-//! here is persisted, so a newly active controller asks the leaders again.
+//! That requires all of the following:
+//! - When the report arrived, it answered the controller's latest hold request.
+//! - That request is recent.
+//! - Every later heartbeat reply has repeated the request.
+//!
+//! Nothing here is persisted, so a newly active controller asks the leaders again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,12 +19,15 @@ use kuorum_protocol::{BrokerId, ControllerEpoch, LeaderEpoch, Monotonic, Partiti
 
 use super::unverified::Key;
 
-/// How long an election waits for the intended successor to catch up. After this time, a preferred
-/// election backs off, and any other change elects an equally suitable replica that has caught up.
+/// How long an election waits for the intended new leader to catch up. After this time, a preferred
+/// election is postponed. Any other election picks a different replica, if one is equally suitable
+/// and has caught up.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(1);
-/// How long a broker's report of caught-up followers stays valid, counted from the controller's
-/// request to delay `acks=1` writes. A broker that hears no more from the controller delays the
-/// writes for at least five seconds, which leaves three seconds to commit the election.
+/// How long a leader's report of caught-up followers stays valid. The time counts from when the
+/// controller asked the leader to delay `acks=1` writes.
+///
+/// The leader delays the writes for at least five seconds, even if it loses contact with the
+/// controller. That leaves three seconds to commit an election that relies on the report.
 const REPORT_LIFETIME: Duration = Duration::from_secs(2);
 /// The bounds of the backoff between two attempts of an automatic preferred election. The backoff
 /// is needed because each attempt delays `acks=1` writes.
@@ -34,8 +40,8 @@ const MAX_RETURN_BACKOFF: Duration = Duration::from_secs(30);
 pub struct Holds {
     leaders: BTreeMap<BrokerId, Leader>,
     requests_sent: u64,
-    /// The brokers that have not yet been told to delay `acks=1` writes for some partition, and so
-    /// should send a heartbeat at once.
+    /// The brokers that should send a heartbeat at once, because the controller has a new request
+    /// for them to delay `acks=1` writes. The request is delivered in the heartbeat reply.
     to_prompt: BTreeSet<BrokerId>,
     postponed_returns: usize,
 }
@@ -46,10 +52,11 @@ struct Leader {
     /// up. It is false for brokers of older releases, which cannot delay writes, and for a broker
     /// whose controlled shutdown is running out of time.
     is_awaited: bool,
-    /// The partitions that a drain, a shutdown or a reassignment is about to take from this leader.
+    /// The partitions whose leadership is about to move away from this broker because of a drain, a
+    /// shutdown or a reassignment.
     required: BTreeSet<Key>,
-    /// The partitions that a command is about to take from this leader, each with the time at which
-    /// the command stops waiting.
+    /// The partitions whose leadership an admin command is about to move away from this broker.
+    /// Each value is the time at which the request to delay writes expires.
     commanded: BTreeMap<Key, Monotonic>,
     returns: BTreeMap<Key, Return>,
     /// The id of the latest request to this broker to delay `acks=1` writes, and when that request
@@ -68,7 +75,8 @@ struct Leader {
 pub(super) struct Return {
     pub leader_epoch: LeaderEpoch,
     pub preferred: BrokerId,
-    /// The time from which the current leader is asked to delay `acks=1` writes for this election.
+    /// When the next attempt of this election starts. From this time on, the controller asks the
+    /// current leader to delay `acks=1` writes.
     pub due: Monotonic,
     backoff: Duration,
 }
@@ -81,9 +89,9 @@ impl Return {
 }
 
 impl Holds {
-    /// Returns the state of a newly active controller. Planned changes of leader wait for every
-    /// unfenced broker to report its caught-up followers, until a heartbeat shows that the broker
-    /// cannot delay writes.
+    /// Returns the initial state for a newly active controller. It assumes that every unfenced
+    /// broker can delay writes, until a heartbeat shows otherwise. Planned changes of leader
+    /// therefore wait for each such broker to report which followers have caught up.
     pub(super) fn after_activation(image: &MetadataImage) -> Self {
         let awaited = Leader {
             is_awaited: true,
@@ -121,8 +129,8 @@ impl Holds {
         self.expire(now);
     }
 
-    /// Forgets the followers that were reported as caught up by leaders that may since have stopped
-    /// delaying `acks=1` writes. Call this before any decision.
+    /// Discards the expired reports of caught-up followers. Their leaders may have resumed `acks=1`
+    /// writes, so the followers may be behind again. Call this before any decision.
     pub fn expire(&mut self, now: Monotonic) {
         for leader in self.leaders.values_mut() {
             if now >= leader.successors_expire {
@@ -168,7 +176,7 @@ impl Holds {
         (self.leaders.get(&broker)).is_some_and(|leader| leader.is_awaited)
     }
 
-    /// Returns the replicas that `broker` has named as able to take over a partition.
+    /// Returns the followers that the leader `broker` has reported as caught up in partition `key`.
     pub(super) fn successors(&self, broker: BrokerId, key: Key) -> Option<&Successors> {
         self.leaders.get(&broker)?.successors.get(&key)
     }
@@ -182,9 +190,9 @@ impl Holds {
         })
     }
 
-    /// Returns the state of `broker`, which is about to be asked to delay the `acks=1` writes of
-    /// partition `key`. Unless the broker already delays them, an immediate heartbeat is requested
-    /// from it.
+    /// Returns the state of `broker`, so that the caller can add a request to delay the `acks=1`
+    /// writes of partition `key`. If the broker is not delaying those writes yet, also schedules an
+    /// immediate heartbeat.
     fn asking(&mut self, broker: BrokerId, key: Key) -> &mut Leader {
         let leader = self.leaders.entry(broker).or_default();
         if !leader.held.contains_key(&key) {
@@ -209,7 +217,8 @@ impl Holds {
         self.asking(broker, key).commanded.insert(key, until);
     }
 
-    /// Undoes [`Self::begin_command`], unless a later command waits for the partition too.
+    /// Undoes [`Self::begin_command`], unless a later command is also waiting to change this
+    /// partition's leader.
     pub(super) fn end_command(&mut self, broker: BrokerId, key: Key, until: Monotonic) {
         let commanded = &mut self.leaders.entry(broker).or_default().commanded;
         if commanded.get(&key) == Some(&until) {

@@ -65,8 +65,8 @@ pub struct Impairments {
     links: Links,
     pub(super) hangs: Hangs,
     pub(super) stalls: Stalls,
-    /// For each broker, a metadata offset that the broker has yet to apply, and the time at which
-    /// that offset was the newest.
+    /// For each broker that is behind on the metadata log: an offset that the broker has not
+    /// applied yet, and the time at which the controller first noticed this.
     unapplied: BTreeMap<BrokerId, (i64, Monotonic)>,
     lagging: BTreeSet<BrokerId>,
     /// The brokers that may have an impaired replica.
@@ -188,9 +188,9 @@ impl Impairments {
             || others.peek().is_some() && others.all(|id| down.contains(&(*id, replica)))
     }
 
-    /// Whether there is a reason, other than a faulty `leader`, why `follower` may receive none of
-    /// the partition's records: the link between them is busy with other partitions, or the
-    /// follower's own disk is hung.
+    /// Whether something other than a faulty `leader` explains why `follower` receives none of the
+    /// partition's records. There are two such explanations: other partitions saturate the link
+    /// between the two brokers, or the follower's own disk is hung.
     pub(super) fn explains_stall(
         &self,
         partition: &PartitionImage,

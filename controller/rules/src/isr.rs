@@ -56,9 +56,9 @@ pub fn alter_partition(
                 let partition = after.partition(proposal.topic_id, proposal.partition);
                 match partition.and_then(|partition| partition.leader) {
                     Some(leader) if leader == request.broker_id => ErrorCode::None,
-                    // The leader that sent the request has been replaced, either because its
-                    // records reached no follower, or because its ISR change completed a
-                    // reassignment that moved the leadership.
+                    // The broker that sent the request is no longer the leader. Either it was
+                    // replaced because no follower was receiving its records, or its ISR change
+                    // completed a reassignment that moved the leadership.
                     _ => ErrorCode::NewLeaderElected,
                 }
             }
@@ -116,11 +116,13 @@ fn decide(
     Ok(Some(change))
 }
 
-/// Returns a leader election to apply instead of a valid ISR `proposal`. This happens if the
-/// proposal would leave a stalled leader (one whose records reach no follower) alone in the ISR and
-/// below `min.insync.replicas`, while a follower could lead. Unless a follower's own condition
-/// explains the stall, the leader is more likely at fault, for example because its link drops only
-/// large packets.
+/// Replaces a stalled leader instead of letting it shrink the ISR. A leader is stalled if no
+/// follower receives its records.
+///
+/// Returns the election if `proposal` would leave the stalled leader alone in an ISR that is below
+/// `min.insync.replicas`, and a follower could lead instead. The leader is the likely culprit, for
+/// example because its link drops large packets. Returns `None` if a problem of a follower explains
+/// the stall.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
 fn hand_over(
     image: &MetadataImage,

@@ -106,8 +106,8 @@ pub(super) fn preferred_change(
         ));
     }
     let eligibility = election::candidacies(image, soft, (topic.id, index), partition);
-    // Ignore whether the replica was once replaced as leader because its records reached no
-    // follower. An operator may elect it again, to find out whether the fault is gone.
+    // Allow a replica that previously lost its leadership because no follower received its records.
+    // An operator may want to elect it again, to test whether the fault is gone.
     let is_sound = |replica| {
         let of_broker = |id| soft.eligibility(image, id);
         election::rank(
@@ -178,10 +178,11 @@ fn unclean(
     })
 }
 
-/// Moves leadership back to the preferred leader, where that broker can be elected, in at most
-/// `limit` partitions. Returns the metadata records for this, and the number of partitions whose
-/// leader changes. If the current leader must first delay `acks=1` writes so that the preferred
-/// leader can catch up, the change is made later, on one of the current leader's heartbeats.
+/// Moves leadership back to the preferred leaders that can be elected, in at most `limit`
+/// partitions. Returns the metadata records, and the number of partitions whose leader changes.
+///
+/// Some changes must wait while the current leader delays `acks=1` writes and the preferred leader
+/// catches up. A later heartbeat from the current leader completes those changes.
 pub fn rebalance(image: &MetadataImage, soft: &mut Heartbeats, limit: usize) -> Decision<usize> {
     rebalance_to(image, soft, |_| true, limit)
 }

@@ -1,10 +1,11 @@
-//! Decides from the brokers' reports which network links between them are down, and which broker is
-//! at fault.
+//! Uses the brokers' reports to decide which network links between brokers are down, and which
+//! broker is at fault.
 //!
 //! Invariant: a link counts as down only if the target broker was running when it failed to answer.
-//! A dead or paused broker is left to its session timeout. Links that fail or recover at about the
-//! same time are treated as changing simultaneously, because otherwise the order of the heartbeats
-//! would decide which broker is blamed.
+//! A dead or paused broker is handled by its session timeout instead.
+//!
+//! Links that fail or recover at about the same time are treated as changing simultaneously.
+//! Otherwise the order of the heartbeats would decide which broker is blamed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +24,8 @@ enum Link {
     TargetHeard(Monotonic),
     /// The link was last reported as down at this time.
     Down(Monotonic),
-    /// The link is no longer reported as down. It was still down at this time.
+    /// The broker has stopped reporting the link as down. The value is the time of its last such
+    /// report.
     Withdrawn(Monotonic),
 }
 
@@ -36,11 +38,12 @@ pub struct Links {
 }
 
 impl Links {
-    /// Handles a heartbeat of `sender`. Returns whether the state of a link, or the set of brokers
-    /// at fault, has changed.
+    /// Processes the `unreachable` brokers that `sender` reports in a heartbeat. Returns whether
+    /// the state of a link, or the set of brokers at fault, has changed.
     ///
-    /// A broker `is_saturated` if a follower fetches from it as much as the link carries. Probes
-    /// queue behind those records, so a probe's timeout does not count as a fault of that broker.
+    /// `is_saturated` returns true for a broker if a follower's fetches from it use the link's full
+    /// bandwidth. Probes then queue behind the fetched records and may time out, which does not
+    /// count as a fault of that broker.
     pub(super) fn heard(
         &mut self,
         sender: BrokerId,

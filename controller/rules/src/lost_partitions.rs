@@ -56,8 +56,8 @@ pub fn topics(image: &MetadataImage) -> BTreeSet<TopicId> {
     lost.map(|(topic, _, _)| topic.id).collect()
 }
 
-/// Elects a leader for each restorable partition that `archived` has, and makes the leader load the
-/// partition's archived records.
+/// Restores each lost partition that has a copy in `archived`: elects a leader for the partition,
+/// and makes that leader load the archived records.
 pub fn restore(
     image: &MetadataImage,
     point: &SourcePoint,

@@ -140,9 +140,11 @@ fn check_sound_copy(
     Ok(())
 }
 
-/// Whether the reassignment would keep only damaged replicas, and drop a running replica that may
-/// have the records they lack. Dropping a replica that is down is allowed, because the loss of its
-/// broker would otherwise block the repair.
+/// Whether the reassignment would make a repair impossible: it keeps only damaged replicas, and
+/// drops a running replica that may have intact copies of the damaged records.
+///
+/// A replica that is down may still be dropped. Otherwise a broker that is lost for good would
+/// block the repair.
 fn drops_repair_source(
     image: &MetadataImage,
     soft: &Heartbeats,

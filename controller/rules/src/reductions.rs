@@ -1,9 +1,9 @@
 //! Delays a reassignment that leaves only one replica, until that replica's broker has read the
 //! whole log to check it for damage.
 //!
-//! Undetected damage could not be repaired once the other replicas are gone. A replica that the
-//! reassignment adds needs no check, because its records were checked while they were copied. Nor
-//! is a check needed if two replicas remain, because they can repair each other.
+//! Once the other replicas are gone, damage could no longer be repaired. A newly added replica
+//! needs no check, because its records were checked while they were copied. A reassignment that
+//! leaves two or more replicas needs no check either, because they can repair each other.
 
 use std::collections::BTreeSet;
 

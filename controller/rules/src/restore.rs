@@ -310,8 +310,8 @@ pub fn begin_refills(image: &MetadataImage) -> Vec<MetadataRecord> {
 }
 
 /// Returns a warning for each broker that has too little disk space for its restored replicas.
-/// `replicas` has the broker and size of each replica, and `free` has the broker and available
-/// bytes of each disk.
+/// `replicas` yields a broker id and a size for each replica. `free` yields a broker id and the
+/// available bytes for each disk.
 pub fn space_warnings(
     replicas: impl IntoIterator<Item = (BrokerId, u64)>,
     free: impl IntoIterator<Item = (BrokerId, u64)>,
@@ -408,7 +408,8 @@ impl ArchivedTopic {
         settings
     }
 
-    /// Returns the topic's retention limits in `image` that would delete restored records at once.
+    /// Returns the topic's retention settings that the restored records already exceed. Retention
+    /// would delete those records right after the restore.
     pub(super) fn limits_exceeded(
         &self,
         image: &MetadataImage,

@@ -1,9 +1,9 @@
-//! Remembers stalls: cases in which a leader was replaced because its records reached no running
-//! follower.
+//! Remembers leader stalls. In a stall, no running follower receives the leader's records, and the
+//! controller replaces the leader.
 //!
-//! Invariant: a partition's leader is replaced for this reason again only after the high watermark
-//! has advanced. A fault that affects every leader therefore shrinks the ISR, instead of moving the
-//! leadership forever. Nothing here is persisted.
+//! Invariant: after one stall, the controller replaces the partition's leader for another stall
+//! only if the high watermark has advanced in between. So if a fault affects every leader, the ISR
+//! shrinks, and the leadership does not move around forever. Nothing here is persisted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Offset};
 
 use super::unverified::Key;
 
-/// How long the controller remembers that a leader was replaced because its records reached no
-/// follower. The only way to learn whether the fault is gone is to let the broker lead again. That
-/// attempt can stop writes for `replica.lag.time.max.ms`, so it is made rarely.
+/// How long the controller avoids electing a broker that it replaced as leader because no follower
+/// received its records. The only way to learn whether the fault is gone is to let the broker lead
+/// again. Such an attempt can stop writes for `replica.lag.time.max.ms`, so it should be rare.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -27,8 +27,8 @@ struct Stall {
     at: Monotonic,
 }
 
-/// For each partition, the latest case in which its leader was replaced because its records reached
-/// no follower.
+/// The latest stall of each partition. A stall is recorded when the controller replaces a leader
+/// because no follower receives its records.
 #[derive(Clone, Debug, Default)]
 pub struct Stalls {
     latest: BTreeMap<Key, Stall>,
@@ -67,8 +67,8 @@ impl Stalls {
         }
     }
 
-    /// Whether the broker's current process lost this partition's leadership because its records
-    /// reached no follower, and has not led the partition since.
+    /// Whether `broker` was replaced as this partition's leader because no follower received its
+    /// records. Returns `false` if the broker has restarted since then, or is the leader again.
     pub(super) fn has_stalled(&self, image: &MetadataImage, key: Key, broker: BrokerId) -> bool {
         self.latest.get(&key).is_some_and(|stall| {
             let is_same_process =
@@ -79,8 +79,9 @@ impl Stalls {
         })
     }
 
-    /// Counts, for each broker, the partitions whose leadership it lost because its records reached
-    /// no follower, and that it has not led since.
+    /// Returns, for each broker, the number of partitions in which it was replaced as leader
+    /// because no follower received its records. Partitions that the broker now leads again are not
+    /// counted.
     pub fn by_broker(&self, image: &MetadataImage) -> BTreeMap<BrokerId, usize> {
         let mut counts = BTreeMap::new();
         for (key, stall) in &self.latest {

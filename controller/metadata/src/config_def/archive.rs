@@ -74,8 +74,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     SOURCE.secret_key, Password, Null, "The secret of the access key `archive.source.access.key.id`. Kuorum only.";
 };
 
-/// A node's archive settings. Without `archive.url`, the other settings still apply to the source
-/// archive, which this cluster was restored from.
+/// A node's archive settings. They are useful even if `archive.url` is unset: the remaining
+/// settings then apply to the source archive, from which this cluster was restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveConfig {
     /// The archive's URL, without a trailing slash.

@@ -1,10 +1,13 @@
-//! Which broker settings Apache Kafka 4.4 can change at runtime. Tools that were written for Kafka
-//! expect a change of any other setting to be refused, and omit the other settings when they list
-//! the values to keep.
+//! Lists the broker settings that Apache Kafka 4.4 can change at runtime.
+//!
+//! Tools that were written for Kafka rely on this list. They expect an error if they change any
+//! other setting. They also omit the other settings from an AlterConfigs request, which must repeat
+//! every value that is to be kept.
 
 use super::unused;
 
-/// Kafka's dynamic settings that have an effect in Kuorum, or that are defaults of topic settings.
+/// The settings that Kafka can change at runtime, limited to those that have an effect in Kuorum or
+/// supply the default of a topic setting.
 const DYNAMIC: &str = "\
     compression.gzip.level compression.lz4.level compression.type compression.zstd.level \
     errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix \
@@ -24,7 +27,7 @@ const DYNAMIC: &str = "\
     remote.log.manager.fetch.max.bytes.per.second replica.alter.log.dirs.io.max.bytes.per.second \
     transaction.partition.verification.enable unclean.leader.election.enable";
 
-/// Whether Kafka can hold the setting `name` as a default of all brokers that is set at runtime.
+/// Whether Kafka allows `name` to be set at runtime as a cluster-wide broker default.
 pub fn is_dynamic_in_kafka(name: &str) -> bool {
     DYNAMIC.split(' ').any(|known| known == name)
         || unused::DYNAMIC_KEYS.iter().any(|key| key.name == name)

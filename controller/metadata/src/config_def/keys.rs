@@ -80,9 +80,9 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC_KEYS, name)
 }
 
-/// Returns a setting's value as a log may show it. The value of an unknown key is hidden, because
-/// the key may be the misspelled name of a secret. Loggers have no keys, so their levels are always
-/// shown.
+/// Returns a setting's value in a form that is safe to log. Secrets are hidden. The value of an
+/// unknown key is hidden too, because the key may be the misspelled name of a secret. The exception
+/// is a log level such as `DEBUG`, because logger names are never known keys.
 pub fn loggable_value<'a>(name: &str, value: &'a str) -> &'a str {
     let key = topic_key(name)
         .or_else(|| cluster_key(name))

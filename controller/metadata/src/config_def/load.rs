@@ -31,8 +31,8 @@ const BROKER: &[Scope] = &[
 ];
 const CONTROLLER: &[Scope] = &[Scope::Cluster, Scope::Process, Scope::Controller];
 
-/// The broker settings that expire replicated state. Any broker may become the leader for that
-/// state, so the brokers' files must agree on these settings.
+/// The broker settings that control when replicated state, such as committed offsets, expires. All
+/// brokers must configure the same values, because any broker may become the leader for that state.
 pub const BROKER_RETENTION_KEYS: [&str; 3] = [
     "offsets.retention.minutes",
     "producer.id.expiration.ms",
@@ -58,7 +58,8 @@ impl BrokerConfig {
         cluster_values(&self.given)
     }
 
-    /// Returns the values in this file that would be refused at runtime.
+    /// Returns a warning for each unusable value in this config file. The same value would be
+    /// refused if it were set at runtime.
     pub fn warnings(&self) -> Vec<ConfigError> {
         usable::warnings(&self.given)
     }
@@ -83,7 +84,8 @@ impl ControllerConfig {
         cluster_values(&self.given)
     }
 
-    /// Returns the values in this file that would be refused at runtime.
+    /// Returns a warning for each unusable value in this config file. The same value would be
+    /// refused if it were set at runtime.
     pub fn warnings(&self) -> Vec<ConfigError> {
         usable::warnings(&self.given)
     }

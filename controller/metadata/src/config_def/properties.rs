@@ -42,8 +42,8 @@ pub struct RawConfig {
     /// The line on which each key was last set.
     lines: BTreeMap<String, usize>,
     malformed: Vec<ConfigError>,
-    /// No config key sets this field, because only a program that runs both controller and broker
-    /// can provide it.
+    /// Set by a program that runs a whole cluster, with one controller and one broker, in one
+    /// process. It cannot be set from the config file.
     pub single_node: Option<SingleNode>,
 }
 

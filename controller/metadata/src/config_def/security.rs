@@ -174,16 +174,17 @@ impl NodeTls {
 }
 
 impl SecurityConfig {
-    /// Returns the options for both ends of a connection between nodes to an `http.listener` that
-    /// has no TLS of its own. Kafka has no such listener, so settings copied from Kafka do not
-    /// configure it.
+    /// Returns the TLS options to use for `http.listener` if it has no TLS settings of its own. The
+    /// options are derived from the other connections between nodes, and serve both the client and
+    /// the server side. A config that was copied from Kafka needs this fallback, because Kafka has
+    /// no such listener.
     pub fn implied_http_tls(&self) -> Option<TlsOptions> {
         let tls = &self.node_tls;
         if tls.broker_http.is_some() || self.node_principals.is_empty() {
             return None;
         }
-        // Prefer the key store and trust store for connecting to controllers, because every kind of
-        // node relies on them.
+        // Prefer the key store and trust store that are used to connect to controllers, because
+        // both brokers and controllers have them.
         let mut candidates = tls.controllers.iter().chain(&tls.brokers);
         Some(TlsOptions {
             client_auth: ClientAuth::Requested,

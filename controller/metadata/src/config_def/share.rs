@@ -9,8 +9,9 @@ use super::key::{ConfigKey, int, long, range};
 use super::table::{keys, settings};
 use super::values::Values;
 
-/// Suffixes of setting names. The prefix `share.` gives a group setting, `group.share.` gives its
-/// default, and `group.share.min.` and `group.share.max.` give its limits.
+/// The share group settings that have a default and limits. Each entry is a suffix `X` from which
+/// four setting names are built: `share.X` is the group's own value, `group.share.X` is the
+/// default, and `group.share.min.X` and `group.share.max.X` are the limits.
 const BOUNDED: [&str; 5] = [
     "heartbeat.interval.ms",
     "session.timeout.ms",

@@ -1,7 +1,7 @@
-//! Finds values that are valid for their setting's type, but that Kuorum cannot use.
+//! Finds config values that are valid for their setting's type, but that Kuorum cannot use.
 //!
-//! Such a value is refused at runtime. In a file it causes only a warning, so that an upgrade does
-//! not keep a node from starting.
+//! An attempt to set such a value at runtime is refused. In a config file, the value causes only a
+//! warning, so that the node still starts after an upgrade.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use super::error::ConfigError;
 use super::value::items;
 use crate::mirror::Patterns;
 
-/// Checks a value of the setting `name`, in its canonical form.
+/// Checks that Kuorum can use `value` for the setting `name`. The value must already be in
+/// canonical form.
 pub fn check_usable(name: &str, value: &str) -> Result<(), ConfigError> {
     let checked = match name {
         _ if value.len() > MAX_STRING_BYTES => Err(format!(
@@ -26,7 +27,7 @@ pub fn check_usable(name: &str, value: &str) -> Result<(), ConfigError> {
     checked.map_err(|why| ConfigError::new(name, format!("{name}: {why}")))
 }
 
-/// Returns a problem for each unusable value that a file gives.
+/// Returns a warning for each unusable value in a config file.
 pub(super) fn warnings(given: &BTreeMap<String, String>) -> Vec<ConfigError> {
     given
         .iter()

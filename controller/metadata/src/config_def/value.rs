@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use super::error::ConfigError;
 use super::key::{ConfigKey, Kind};
 
-/// How much of a refused value an error quotes, so that the reason, which follows the value, is not
-/// cut off.
+/// The maximum number of bytes of a refused value that an error message quotes. The reason comes
+/// after the value, so a longer quote could cause the reason to be cut off.
 const MAX_QUOTED_BYTES: usize = 200;
 
 /// Returns the stored form of a value: trimmed and in its type's canonical spelling. Accepts the

@@ -42,9 +42,9 @@ impl MetadataImage {
         self.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL
     }
 
-    /// Whether the `kuorum.version` level is high enough for replicas to download a restored
-    /// topic's older records (a "refill"), and for the metadata to record the sequence numbers of
-    /// restore points.
+    /// Whether the `kuorum.version` level allows refills, in which replicas download a restored
+    /// topic's older records from the archive. The same level lets the metadata record the sequence
+    /// numbers of restore points.
     pub fn supports_refills(&self) -> bool {
         self.feature(KUORUM_VERSION) >= RESTORE_LEVEL
     }
@@ -67,9 +67,11 @@ impl MetadataImage {
         self.archive.locations.get(prefix).map(String::as_str)
     }
 
-    /// Maps each cluster's archive prefix to the URL at which to read it, for a restore point that
-    /// contains this image and was found under `prefix` at `url`. If the whole archive was copied
-    /// to `url`, the other prefixes that were in the same archive are read from `url` too.
+    /// Returns the URL from which to read each cluster's archive prefix during a restore. `self` is
+    /// the image stored in the restore point, and that point was found under `prefix` at `url`.
+    ///
+    /// The whole archive may have been copied to `url` since the point was written. In that case,
+    /// every prefix that was stored at the archive's old URL is mapped to `url` too.
     pub fn archive_locations_at(&self, prefix: &str, url: &str) -> BTreeMap<String, String> {
         let mut locations = self.archive_sources();
         let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
@@ -149,8 +151,8 @@ impl MetadataImage {
         self.quorum_setting(POINT_SEQUENCE)?.parse().ok()
     }
 
-    /// The topics that were deleted without a complete restore point, newest first. The list is
-    /// empty after ten minutes without such a deletion.
+    /// Returns the topics that were recently deleted without a complete restore point, newest
+    /// first. The list becomes empty ten minutes after the last such deletion.
     pub fn unsaved_deletions(&self, now: Timestamp) -> Vec<String> {
         let text = self.quorum_setting(UNSAVED_DELETION);
         let deletion = text.and_then(|text| serde_json::from_str::<UnsavedDeletion>(text).ok());
@@ -211,9 +213,9 @@ impl MetadataImage {
         }
     }
 
-    /// Whether `topic` is an internal topic that may contain groups' offsets for an archived topic.
-    /// If so, only `archive.enable` on the internal topic itself excludes it from the archive; the
-    /// cluster default does not.
+    /// Whether `topic` is an internal topic that must be archived because it may contain consumer
+    /// offsets for an archived topic. This overrides the cluster default of `archive.enable`, but
+    /// not a value that is set on the internal topic itself.
     fn holds_archived_offsets(&self, topic: &str) -> bool {
         let own_value = |name: &str| {
             let settings = self.configs_of(&ConfigResource::Topic(name.to_owned()))?;

@@ -56,8 +56,8 @@ pub const OPERATIONS_LEVEL: i16 = 3;
 /// The level of [`KUORUM_VERSION`] from which nodes may store anything that release 0.3.0 cannot
 /// read.
 pub const INTEGRITY_LEVEL: i16 = 4;
-/// The level of [`KUORUM_VERSION`] from which nodes may store data that a build of commit 3fc22a2
-/// cannot read, or would ignore.
+/// The level of [`KUORUM_VERSION`] from which nodes may store data that release 0.4.0 (commit
+/// 3fc22a2) cannot read, or would ignore.
 pub const RESTORE_LEVEL: i16 = 5;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
@@ -412,8 +412,9 @@ impl MetadataImage {
             let broker = self.broker(replica);
             broker.is_some_and(|broker| !broker.directories.contains(&directory))
         };
-        // If the partition is waiting for a log directory that its broker started without, the log
-        // does not count as unreadable: the broker has another directory, on which it could lead.
+        // A missing log directory normally makes the log unreadable. The exception is a partition
+        // whose broker restarted without that directory. The broker then has another directory, on
+        // which the replica could become leader.
         let is_awaited = partition.awaited_directory().is_some();
         match !is_awaited && partition.directory(replica).is_some_and(is_offline) {
             true => LogState::Unreadable,
@@ -568,10 +569,12 @@ impl PartitionImage {
         }
     }
 
-    /// Returns the log directory that this partition is waiting for, if any. That directory
-    /// contains all records of the partition's only replica, but the broker has started without it.
-    /// The replica has then left the ISR, but is not listed in `last_known_elr`, unlike a replica
-    /// that is known to have lost records.
+    /// Returns the log directory that this partition is waiting for, if any. A partition waits if
+    /// it has only one replica, and the replica's broker has started without the directory that
+    /// holds the log.
+    ///
+    /// In the metadata, such a replica is in neither the ISR nor `last_known_elr`. A replica that
+    /// is known to have lost records would be in `last_known_elr`.
     pub fn awaited_directory(&self) -> Option<DirectoryId> {
         let [replica] = self.replicas[..] else {
             return None;

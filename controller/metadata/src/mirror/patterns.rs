@@ -7,8 +7,8 @@ use kuorum_protocol::glob::{matches_with, searched_len};
 use serde::{Deserialize, Serialize};
 
 /// The maximum cost of a list of patterns, measured as the sum of each pattern's [`searched_len`].
-/// The cost is limited because the active controller handles no heartbeats while it matches the
-/// names in a request against the list.
+/// Matching must stay fast, because the active controller cannot handle heartbeats while it matches
+/// names against the list.
 const MAX_SEARCHED_LEN: usize = 500;
 
 /// Globs in which `*` stands for any text and `?` for one character. A glob that starts with `!`

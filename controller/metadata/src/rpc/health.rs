@@ -21,8 +21,8 @@ pub struct BrokerHealth<P> {
     pub security: Option<SecurityReport>,
     pub strays: Vec<StrayLog>,
     pub truncations: Vec<CommittedTruncation>,
-    /// This broker's truncations of records that it had acknowledged with `acks=1`, but that were
-    /// never committed.
+    /// The cases in which this broker truncated records that it had acknowledged with `acks=1`. The
+    /// records had never been committed.
     pub acknowledged_alone: Vec<CommittedTruncation>,
     pub damage: Vec<DamageReport>,
     pub rebuilt_files: Vec<String>,
@@ -34,8 +34,8 @@ pub struct BrokerHealth<P> {
     /// The findings about the groups that this broker coordinates, or `None` if the groups could
     /// not be examined in time.
     pub group_notes: Option<Vec<GroupNote>>,
-    /// A description of each part of this health report, other than `group_notes`, that failed or
-    /// took too long.
+    /// Describes each part of this health report that failed or timed out. A failure of
+    /// `group_notes` is not listed here.
     pub unfinished: Vec<String>,
 }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::{BrokerId, ControllerEpoch, LeaderEpoch, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// The controller sends this byte on a broker's session stream to ask for a heartbeat at once.
-/// Older brokers take any byte for a keep-alive.
+/// The controller sends this byte on a broker's session stream to ask for an immediate heartbeat.
+/// Older brokers treat every byte as a keep-alive, so they ignore the request.
 pub const HEARTBEAT_PROMPT: u8 = b'!';
 
 /// Identifies one [`HoldRequest`] (a request to delay `acks=1` writes), uniquely across all
@@ -33,8 +33,8 @@ pub struct HoldRequest {
     pub partitions: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
 }
 
-/// The part of a heartbeat in which a broker reports on the partitions whose `acks=1` writes it was
-/// asked to hold (delay).
+/// The part of a heartbeat that answers a [`HoldRequest`]. For each partition in which the broker
+/// is delaying `acks=1` writes, it lists the followers that have caught up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HoldReport {

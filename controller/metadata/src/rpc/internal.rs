@@ -199,8 +199,8 @@ pub struct ListenerReport {
     /// The number of connections that failed TLS or SASL, or 0 if the last failure was more than
     /// five minutes ago.
     pub refused_logins: u64,
-    /// Whether clients need a certificate, but the trust store has no certificate that is allowed
-    /// to issue certificates.
+    /// Whether the listener requires client certificates, but its trust store contains no CA
+    /// certificate.
     pub lacks_issuer: bool,
     /// A certificate in the trust store that has signed a client's certificate, but is not a
     /// certificate authority.
@@ -210,9 +210,9 @@ pub struct ListenerReport {
     pub recent_logins: Option<RecentLogins>,
 }
 
-/// The clients that recently logged in to a listener or were refused, so that the controller can
-/// compare brokers. User names are hashed, because people sometimes type a password as their user
-/// name.
+/// A listener's recent successful and refused logins. The controller compares these between brokers
+/// to find a misconfigured listener. User names are hashed, because people sometimes type a
+/// password as their user name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentLogins {

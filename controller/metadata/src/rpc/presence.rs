@@ -47,16 +47,16 @@ pub struct NodeReport {
     pub clock_skew: ClockSkew,
 }
 
-/// How many seconds other clocks are ahead of the time that a broker uses. Empty if all clocks
-/// agree.
+/// How far other clocks are ahead of the time that a broker uses, in seconds. All fields are empty
+/// if the clocks agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSkew {
     /// The clock of the broker's own machine.
     pub own: Option<i64>,
     /// Controllers' clocks, with their ids.
     pub controllers: Vec<(u64, i64)>,
-    /// Set while the clock that the broker uses to expire data is behind the clock that it uses for
-    /// everything else.
+    /// Set while the broker's expiry clock lags behind its ordinary time. The expiry clock decides
+    /// when data expires.
     #[serde(default)]
     pub expiry: Option<ExpirySkew>,
 }
@@ -65,10 +65,10 @@ pub struct ClockSkew {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpirySkew {
     /// The expiry clock minus the broker's ordinary time, in seconds. The value is negative,
-    /// because the fields of [`ClockSkew`] count how far a clock is ahead.
+    /// because the expiry clock is behind. [`ClockSkew`] uses the same sign convention.
     pub seconds: i64,
-    /// How many more seconds the broker's expiry clock stays behind. It is `None` while the broker
-    /// has no confirmed later time to advance that clock to.
+    /// The number of seconds until the broker advances its expiry clock. It is `None` if no advance
+    /// is scheduled, because no later time has been confirmed yet.
     pub remaining_seconds: Option<u64>,
 }
 
@@ -77,7 +77,7 @@ pub struct ExpirySkew {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiryTime {
     pub time: Timestamp,
-    /// A confirmed later time to which the broker will advance its expiry clock, and the
-    /// milliseconds until it does so.
+    /// The next scheduled advance of the broker's expiry clock: the new time, which has been
+    /// confirmed, and the number of milliseconds until the advance.
     pub next: Option<(Timestamp, u64)>,
 }

@@ -1,5 +1,5 @@
-//! A broker with a partition's only replica starts on the wrong log directories, and then on the
-//! right one.
+//! Tests a broker that holds a partition's only replica. The broker first starts without the
+//! replica's log directory, and later starts with that directory again.
 
 use kuorum_metadata::LogState;
 use kuorum_metadata::command::{Command, ElectLeaders, ElectionType};
@@ -73,8 +73,8 @@ fn a_sole_replica_leads_again_only_on_the_directory_with_all_records() {
     use LogState::{Behind, Empty, Intact};
     use Step::{OlderControllerAssigns, Start, UncleanElection};
     let (unmounted, mounted) = (Start(1, Empty), Start(0, Intact));
-    // The broker starts on the wrong directory again. The empty log that it created there the first
-    // time is now reported as intact.
+    // The broker starts on the wrong directory a second time. It created an empty log there during
+    // the first start, and now reports that log as intact.
     let again = Start(1, Intact);
     let rows: [(&str, &[Step], bool); 13] = [
         ("not mounted", &[unmounted], false),

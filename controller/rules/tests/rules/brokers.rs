@@ -969,9 +969,12 @@ fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
     }
 }
 
-/// Each row has three columns: the controller's stalls (each as the milliseconds since the previous
-/// step, and the measured length), whether the broker sends a heartbeat after the first stall, and
-/// the time left in the broker's session after the last stall.
+/// Columns:
+/// - The name of the case.
+/// - The controller's stalls. Each stall has the time since the previous step and the stall's
+///   measured length, both in milliseconds.
+/// - Whether the broker sends a heartbeat after the first stall.
+/// - The expected time left in the broker's session after the last stall.
 #[test]
 fn after_a_stall_of_the_controller_a_silent_broker_gets_one_more_session() {
     use std::time::Duration;

@@ -75,8 +75,8 @@ fn name(world: &mut World, request: &HoldRequest, successors: &str) -> HoldReque
     send(world, &heartbeat)
 }
 
-/// Runs a controller tick, and returns the request to delay `acks=1` writes that broker 1 then gets
-/// in its heartbeat reply.
+/// Runs a controller tick and sends a heartbeat from broker 1. Returns the `HoldRequest` in the
+/// reply, which lists the partitions whose `acks=1` writes the broker must delay.
 fn ask(world: &mut World) -> HoldRequest {
     let mut heartbeat = world.heartbeat(1);
     heartbeat.hold = Some(HoldReport::default());

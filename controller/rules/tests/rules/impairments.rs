@@ -24,9 +24,9 @@ fn cluster(brokers: i32, replicas: &str) -> World {
     world
 }
 
-/// Sends a heartbeat in which `broker` reports those of the `faults` that start with its id. An
-/// example of `faults` is `1:damaged 2:full 3:1`, where `3:1` means that broker 3 cannot reach
-/// broker 1.
+/// Sends a heartbeat in which `broker` reports its own faults. `faults` lists the faults of all
+/// brokers, each prefixed with the broker's id, as in `1:damaged 2:full 3:1`. Here `3:1` means that
+/// broker 3 cannot reach broker 1.
 fn report(world: &mut World, broker: i32, faults: &str) {
     let mut beat = world.heartbeat(broker);
     let (condition, prefix) = (&mut beat.condition, format!("{broker}:"));
@@ -135,8 +135,8 @@ fn transactions_are_coordinated_away_from_a_broken_link() {
     assert_eq!(leader(&world, "a"), 1);
 }
 
-/// When all links fail together, the links to one broker may be the first to be confirmed as down,
-/// or the last to recover. The controller must not conclude that only this broker is cut off.
+/// When all links fail together, the controller may see the links to one broker fail first or
+/// recover last. It must not conclude that only this broker is cut off.
 #[test]
 fn nobody_is_blamed_when_all_links_fail_and_recover_at_about_the_same_time() {
     let mut world = cluster(3, "1,2,3");
