@@ -87,7 +87,8 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "transaction.max.timeout.ms",
-        "Limits how long the open transaction of a crashed producer can block `read_committed` consumers.",
+        "If a producer crashes, its open transaction blocks `read_committed` consumers. This setting limits how long \
+         they can be blocked.",
     ),
     (
         "broker.session.timeout.ms",

@@ -28,8 +28,8 @@ critical or warning finding is called a *problem*, and any other finding is call
 | notice | healthy, with a note | warning |
 | info | healthy, with a note | none, unless the code names an alert |
 
-Either the cluster or an application is at fault. A problem for which an application is at fault
-does not stop a [rolling restart](operations.md#restarting-a-broker).
+Either the cluster or an application is at fault. If an application is at fault, the problem does
+not stop a [rolling restart](operations.md#restarting-a-broker).
 
 Some codes use terms that Kafka does not have:
 

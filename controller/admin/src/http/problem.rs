@@ -43,14 +43,14 @@ macro_rules! problem_codes {
 }
 
 problem_codes! {
-    AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "brokers hold different salvaged records under this id; `detail` lists an unambiguous id for each";
+    AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "this id matches several salvage items with different records; `detail` lists an unambiguous id for each item";
     ArchiveBusy = CONFLICT, "ARCHIVE_BUSY", "another restore point is being verified";
     ArchiveUnavailable = CONFLICT, "ARCHIVE_UNAVAILABLE", "the archive is off, its store fails, or no restore point can be taken; `detail` says why";
     AuthenticationFailed = UNAUTHORIZED, "AUTHENTICATION_FAILED", "the credentials are missing, wrong or expired";
     BeingReplayed = CONFLICT, "BEING_REPLAYED", "a salvaged item cannot be deleted while it is being replayed";
     BodyTooLarge = PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", "the body is larger than 1 MiB";
     ConfirmationRequired = BAD_REQUEST, "CONFIRMATION_REQUIRED", "the operation cannot be undone, so `confirm` must repeat the resource's name";
-    FewerPartitionsThanNeeded = BAD_REQUEST, "FEWER_PARTITIONS_THAN_NEEDED", "the target of a replay lacks the partition that the records were in";
+    FewerPartitionsThanNeeded = BAD_REQUEST, "FEWER_PARTITIONS_THAN_NEEDED", "the replay's target topic has no partition with the same number as the salvaged partition";
     ForeignHost = FORBIDDEN, "FOREIGN_HOST", "`Host` or `Origin` names another host, so this may be a cross-site request";
     InvalidBody = BAD_REQUEST, "INVALID_BODY", "the body is not a JSON object with this endpoint's fields";
     InvalidCsrfToken = FORBIDDEN, "INVALID_CSRF_TOKEN", "a change with a session cookie needs the session's token in `x-kuorum-csrf`";
@@ -59,19 +59,19 @@ problem_codes! {
     InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a query parameter is unknown or has an invalid value";
     LearnerNotPromoted = CONFLICT, "LEARNER_NOT_PROMOTED", "a new controller did not catch up in time, and is not a voter";
     MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "the resource does not support this method";
-    MirrorConflict = CONFLICT, "MIRROR_CONFLICT", "the state of this mirror or the patterns of another one do not allow the change";
+    MirrorConflict = CONFLICT, "MIRROR_CONFLICT", "the change conflicts with this mirror's state, or with another mirror's patterns";
     NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
-    PlanChanged = CONFLICT, "PLAN_CHANGED", "`confirm` is not the id of the recovery's current plan";
+    PlanChanged = CONFLICT, "PLAN_CHANGED", "`confirm` does not match the fingerprint (field `id`) of the recovery's current plan";
     QuorumChangeInProgress = CONFLICT, "QUORUM_CHANGE_IN_PROGRESS", "another change of the voters has not finished";
     ReadOnly = FORBIDDEN, "READ_ONLY", "this controller has `admin.read.only=true`";
-    ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
-    SourceChanged = UNPROCESSABLE_ENTITY, "SOURCE_CHANGED", "the mirror's addresses lead to another cluster than its source";
-    SourceDenied = UNPROCESSABLE_ENTITY, "SOURCE_DENIED", "the login lacks a right at the mirror's source; `detail` names it";
+    ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason, and the number of records that were replayed";
+    SourceChanged = UNPROCESSABLE_ENTITY, "SOURCE_CHANGED", "the cluster at the mirror's addresses is not the mirror's original source";
+    SourceDenied = UNPROCESSABLE_ENTITY, "SOURCE_DENIED", "the mirror's login lacks a permission at the source; `detail` names the permission";
     SourceFailed = UNPROCESSABLE_ENTITY, "SOURCE_FAILED", "the mirror's source gave an answer that cannot be used";
     SourceLogin = UNPROCESSABLE_ENTITY, "SOURCE_LOGIN", "the mirror's source rejects the password or certificate";
     SourceSettings = UNPROCESSABLE_ENTITY, "SOURCE_SETTINGS", "the client properties for the mirror's source are invalid";
     SourceUnreachable = UNPROCESSABLE_ENTITY, "SOURCE_UNREACHABLE", "the mirror's source does not answer";
-    UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer or cannot be this voter; `detail` says why";
+    UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer, or cannot act as the requested voter; `detail` says why";
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";
     VoterNeeded = CONFLICT, "VOTER_NEEDED", "the quorum would have no majority without this voter";
 }

@@ -37,9 +37,9 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "ssl.truststore.certificates", Password, Null, "The trusted certificates as PEM text, instead of a file.";
     "ssl.crl.location", Text, Null, "A file of certificate revocation lists for client certificates. Kuorum only.";
     CLIENT_AUTH.name, Text, (CLIENT_AUTH.default),
-        "Whether a client certificate is `required`, `requested` or not used (`none`). A SASL_SSL listener ignores \
-         this setting unless it is set for that listener, as `listener.name.<name>.ssl.client.auth`. Listeners that \
-         nodes connect to always ask for a certificate.";
+        "Whether a client certificate is `required`, `requested` or not used (`none`). On a SASL_SSL listener, this \
+         setting applies only if you give it with the listener's prefix, as `listener.name.<name>.ssl.client.auth`. \
+         Listeners that nodes connect to always ask for a certificate.";
     MAPPING_RULES.name, Text, (MAPPING_RULES.default),
         "Rules that map a certificate's subject to a user name: `RULE:pattern/replacement/[LU]` or `DEFAULT`. The \
          first match applies.";
@@ -80,9 +80,11 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.oauthbearer.expected.audience", List, Null,
         "A token's `aud` claim must contain one of these audiences. Required for OAUTHBEARER.";
     ANY_AUDIENCE.name, Boolean, (ANY_AUDIENCE.default),
-        "Lets `sasl.oauthbearer.expected.audience` be unset. Tokens meant for other services then log in too.";
+        "Allows you to leave `sasl.oauthbearer.expected.audience` unset. Clients can then log in with tokens that were \
+         meant for other services.";
     ANY_ISSUER.name, Boolean, (ANY_ISSUER.default),
-        "Lets `sasl.oauthbearer.expected.issuer` be unset. Tokens of any issuer that uses the same keys then log in.";
+        "Allows you to leave `sasl.oauthbearer.expected.issuer` unset. Clients can then log in with tokens from any \
+         issuer that uses the same signing keys.";
     SUBJECT_CLAIM.name, Text, (SUBJECT_CLAIM.default),
         "The claim that holds the user name.";
     CLOCK_SKEW.name, int(0), (CLOCK_SKEW.default),

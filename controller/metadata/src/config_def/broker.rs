@@ -40,8 +40,8 @@ settings! {
 
         /// The maximum size of a request.
         socket_request_max_bytes: usize = "socket.request.max.bytes", int(1), "104857600";
-        /// The maximum number of connections per listener. It is also limited by a share of the
-        /// process's open-file limit.
+        /// The maximum number of connections per listener. The effective limit can be lower,
+        /// because each listener gets only a share of the process's open-file limit.
         max_connections: usize = "max.connections", int(0), INT_MAX;
         /// The maximum number of connections from one IP address.
         max_connections_per_ip: usize = "max.connections.per.ip", int(0), INT_MAX, dynamic();
@@ -51,8 +51,8 @@ settings! {
         max_connection_creation_rate: u32 = "max.connection.creation.rate", int(0), "5000", dynamic();
         /// The memory limit for received requests, in bytes; -1 for no limit. Above the limit, the
         /// broker stops reading requests. The effective limit is at least twice
-        /// `socket.request.max.bytes`. Requests of 4 MiB or more wait once half of the limit is
-        /// used, so that they cannot block smaller ones.
+        /// `socket.request.max.bytes`. Once half of the limit is used, requests of 4 MiB or more
+        /// must wait, so that they cannot block smaller requests.
         request_memory: Option<i64> = "queued.max.request.bytes", long(i64::MIN), "536870912";
         /// The total memory limit for requests on connections that have not authenticated yet.
         /// Kuorum only.
@@ -70,9 +70,9 @@ settings! {
         /// How long a follower may lag behind the leader before it is removed from the ISR.
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
         /// The number of fetchers that replicate from each leader. Each fetcher can use one core.
-        /// Up to the same number of additional fetchers start on demand for large transfers, so
-        /// that large transfers do not delay small writes. At most 32 regular and 32 additional
-        /// fetchers run per leader.
+        /// The broker starts additional fetchers for large transfers when needed, so that these
+        /// transfers do not delay small writes. This setting also limits the number of additional
+        /// fetchers. At most 32 regular and 32 additional fetchers run per leader.
         num_replica_fetchers: usize = "num.replica.fetchers", int(1), "1", dynamic();
         /// The minimum number of bytes that a follower's fetch waits for.
         replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";
@@ -96,7 +96,7 @@ settings! {
         /// The maximum number of incremental fetch sessions.
         fetch_session_slots: usize = "max.incremental.fetch.session.cache.slots", int(0), "1000";
 
-        /// How often to check for segments that retention allows deleting.
+        /// How often to check for segments that are past their retention limits and can be deleted.
         log_retention_check_interval: Duration = "log.retention.check.interval.ms", long(1), "300000";
         /// How often to check for logs to compact.
         log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", long(0), "15000", dynamic();
@@ -106,9 +106,10 @@ settings! {
         /// The maximum rate at which compaction reads; 0 for no limit.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
-        /// The free space at which a log directory stops taking records. This reserve keeps offset
-        /// commits, deletion and any controller on the same disk working. The value -1 means a
-        /// tenth of the disk, and at most 512 MiB. Kuorum only.
+        /// A log directory stops accepting records when its free space falls to this size. The
+        /// remaining space is reserved for offset commits, for deleting data, and for any
+        /// controller on the same disk. The value -1 means a tenth of the disk, but at most 512
+        /// MiB. Kuorum only.
         log_dir_reserve_bytes: i64 = "log.dir.reserve.bytes", long(-1), "-1";
         /// The pause between two passes of the scrub, a background task that checks all logs for
         /// damage. Kuorum only.
@@ -116,13 +117,14 @@ settings! {
         /// The maximum rate at which the scrub (see `log.scrub.interval.ms`) reads each log
         /// directory. 0 pauses the scrub. Kuorum only.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
-        /// The size of each log directory's journal, which lets small flushed writes to many
-        /// partitions share one sync. After a crash, the broker reads the journal into memory when
-        /// it starts. With a size of 0, each partition syncs its own file. Kuorum only.
+        /// The size of each log directory's journal. The journal is a file that collects small
+        /// writes to many partitions, so that one sync makes them all durable. After a crash, the
+        /// broker reads the journal into memory when it starts. With a size of 0, each partition
+        /// syncs its own file. Kuorum only.
         log_journal_bytes: u64 = "log.journal.bytes", int(0), "67108864";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
-        /// acknowledged records that a replica truncated. Above the limit, records that were only
-        /// acknowledged with `acks=1` are deleted first, then the oldest data. Kuorum only.
+        /// acknowledged records that a replica truncated. Above the limit, the broker first deletes
+        /// salvaged `acks=1` records, and then the oldest remaining data. Kuorum only.
         salvage_max_bytes: u64 = "salvage.max.bytes", long(0), "10737418240";
         /// How long a replica may spend saving a copy of the records that it must truncate. When
         /// the time is up, it keeps the partial copy and truncates. Kuorum only.
@@ -176,9 +178,9 @@ settings! {
         transaction_max_timeout: Duration = "transaction.max.timeout.ms", int(1), "900000";
         /// How long a transactional id is kept after its last transaction.
         transactional_id_expiration: Duration = "transactional.id.expiration.ms", int(1), "604800000";
-        /// Whether a partition leader checks with the transaction coordinator that an older client
-        /// has added the partition to its transaction. Without this check, a delayed batch can
-        /// leave a hanging transaction.
+        /// Whether a partition leader verifies the transactional writes of older clients. The
+        /// leader asks the transaction coordinator whether the client has added the partition to
+        /// its transaction. Without this check, a delayed batch can leave a hanging transaction.
         transaction_partition_verification_enable: bool = "transaction.partition.verification.enable", Boolean, "true",
             dynamic();
         /// How often to abort transactions that have timed out.
@@ -196,8 +198,9 @@ settings! {
         /// The bytes per second at which a broker uploads records to the archive.
         remote_log_manager_copy_max_bytes_per_second: u64 =
             "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, dynamic();
-        /// The bytes per second at which a broker reads from the archive for consumers, and at
-        /// which it downloads the older records of restored replicas.
+        /// The maximum rate at which a broker reads from the archive, in bytes per second. It
+        /// applies to reads for consumers, and to downloading the older records of restored
+        /// replicas.
         remote_log_manager_fetch_max_bytes_per_second: u64 =
             "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, dynamic();
         /// How often a leader looks for records to upload to the archive, and for archived records

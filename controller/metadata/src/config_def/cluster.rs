@@ -29,9 +29,9 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "topic.floor.acks.durability", Choice(&["flushed", "page.cache"]), Null,
         "With `flushed`, no topic can be created with or changed to `acks.durability=page.cache`. Kuorum only.";
     "topic.floor.exempt", List, Null,
-        "The topics to which the `topic.floor.*` minimums do not apply, as patterns in which `*` matches any text \
-         and `?` one character. A pattern with a leading `!` excludes the topics that it matches from this list. \
-         Kuorum only.";
+        "Name patterns for the topics that are exempt from the `topic.floor.*` minimums. In a pattern, `*` matches any \
+         text and `?` matches one character. If a pattern begins with `!`, the matching topics are not exempt. Kuorum \
+         only.";
     "offsets.topic.num.partitions", int(1), "50",
         "The number of partitions of `__consumer_offsets`. It cannot change once the topic exists.";
     "offsets.topic.replication.factor", Short { min: 1 }, "3", "The replication factor of `__consumer_offsets`.";
@@ -50,17 +50,18 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "share.coordinator.state.topic.min.isr", Short { min: 1 }, "2",
         "The `min.insync.replicas` of `__share_group_state`.";
     "share.coordinator.state.topic.segment.bytes", int(1), "8388608",
-        "The segment size of `__share_group_state`, at least 8 MiB. The default is smaller than Kafka's, because a \
-         new coordinator reads the whole active segment.";
+        "The segment size of `__share_group_state`, at least 8 MiB. The default is smaller than Kafka's, because a new \
+         coordinator must read the whole active segment before it can serve requests.";
 
     "archive.interval.ms", int(100), "60000",
         "The time between restore points, which are the cluster's backups in the archive. Kuorum only.";
     "archive.retention.ms", long(1), "604800000",
         "How long restore points are kept. The newest restore point is always kept. Kuorum only.";
     "archive.chunk.bytes", int(1), "134217728",
-        "The size at which a partition's new records are uploaded to the archive together, as one chunk. Kuorum only.";
+        "Once a partition's new records reach this size, they are uploaded to the archive as one object, called a \
+         chunk. Kuorum only.";
     "archive.chunk.ms", long(1), "3600000",
-        "The time after which a partition's new records are archived even if they are smaller than \
+        "After this time, a partition's new records are archived even if their total size is below \
          `archive.chunk.bytes`. Kuorum only.";
 
     "balancer.mode", Choice(&["off", "heal", "balance"]), "heal",
@@ -69,8 +70,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "balancer.replace.after.ms", long(1), "900000",
         "How long a broker or log directory must be unavailable before its replicas are replaced. Kuorum only.";
     "balancer.throttled.rate", long(1), "52428800",
-        "The bytes per second that a broker may send, and may fetch, for replicas that the balancer moves. The \
-         `replication.throttled.rate` settings take precedence if they are set. Kuorum only.";
+        "The throttle for replicas that the balancer moves, in bytes per second. It limits both what a broker sends \
+         and what it fetches. The `replication.throttled.rate` settings take precedence if they are set. Kuorum only.";
 
     "leader.replication.throttled.rate", long(0), LONG_MAX,
         "The bytes per second that a broker sends to out-of-sync replicas listed in \
@@ -79,6 +80,6 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The bytes per second that a broker fetches for out-of-sync replicas listed in \
          `follower.replication.throttled.replicas`.";
     "replica.alter.log.dirs.io.max.bytes.per.second", long(0), LONG_MAX,
-        "No effect: replicas cannot move between a broker's directories. Kafka's tools clear this setting after a \
-         reassignment.";
+        "No effect: replicas cannot move between a broker's directories. The setting is accepted because Kafka's tools \
+         clear it after a reassignment.";
 };

@@ -48,17 +48,19 @@ settings! {
         admin_max_sessions: usize = "admin.session.max.count", int(1), "10000";
         /// The directory that stores the metadata log, its snapshots and the Raft vote.
         metadata_log_dir: PathBuf = "metadata.log.dir", Text, Required;
-        /// How long the controller waits to fence a broker after the broker's connection to it
-        /// breaks. A broker whose address refuses connections is fenced within 50 ms. Kuorum only.
+        /// When a broker's connection to the controller breaks, the controller waits this long
+        /// before it fences the broker. A broker whose address refuses connections is fenced within
+        /// 50 ms. Kuorum only.
         disconnect_grace: Duration = "broker.disconnect.grace.ms", int(0), "250";
         /// How often the quorum's leader sends heartbeats. Kuorum only.
         quorum_heartbeat_interval: Duration = "quorum.heartbeat.interval.ms", int(1), "100";
         /// The lower bound of the randomized election timeout. Kuorum only.
         quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
-        /// The upper bound of the randomized election timeout. This value is also the lease of the
-        /// quorum's leader: after hearing from the leader, a controller votes for no other
-        /// candidate for this long. Requests between controllers time out after four times this
-        /// value. For slow disks, set this value to four times the duration of a sync. Kuorum only.
+        /// The upper bound of the randomized election timeout. This value is also the length of the
+        /// quorum leader's lease. After a controller has heard from the leader, it refuses to vote
+        /// for another candidate for this long. Requests between controllers time out after four
+        /// times this value. For slow disks, set this value to four times the duration of a sync.
+        /// Kuorum only.
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
@@ -67,19 +69,20 @@ settings! {
         quorum_learner_timeout: Duration = "quorum.learner.timeout.ms", int(1), "60000";
         /// The number of metadata log entries between two snapshots. Kuorum only.
         max_records_between_snapshots: u64 = "metadata.log.max.records.between.snapshots", long(1), "10000";
-        /// The number of metadata log entries to keep even though a snapshot covers them, so that a
-        /// slightly lagging node can catch up without the snapshot. Kuorum only.
+        /// The number of older metadata log entries to keep after a snapshot is taken. A slightly
+        /// lagging node can catch up from these entries instead of downloading the snapshot. Kuorum
+        /// only.
         records_kept_after_snapshot: u64 = "metadata.log.kept.after.snapshot", long(0), "5000";
         /// The number of recent cluster events to keep, up to 16 MiB in total. Kuorum only.
         max_events: usize = "metadata.events.max.count", long(1), "20000";
-        /// How long a restarted replica of a leaderless partition waits for a second replica to
-        /// return, so that the replica with the longer log can be elected. When the time is up, the
-        /// waiting replica becomes leader. Kuorum only.
+        /// When a restarted replica returns to a leaderless partition, it waits this long for a
+        /// second replica. The controller can then elect the replica with the longer log. When the
+        /// time is up, the waiting replica becomes leader. Kuorum only.
         replica_wait: Duration = "leader.election.replica.wait.ms", long(0), "30000";
         /// Whether leadership moves back to preferred leaders automatically.
         auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";
-        /// How long a broker that has come back must stay in sync before it becomes leader again of
-        /// the partitions for which it is the preferred leader. Kuorum only.
+        /// How long a returning broker must stay in sync before it gets its preferred leaderships
+        /// back. Kuorum only.
         leader_return_delay: Duration = "leader.return.delay.ms", long(0), "5000";
         /// How often to check for partitions that are not led by their preferred leader.
         leader_imbalance_check_interval: Duration = "leader.imbalance.check.interval.seconds", long(1), "300";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::error::ConfigError;
 use super::key::{ConfigKey, KeyDefault, Kind, Scope, int, is, range};
 use super::keys::{file_key, nearest};
-use super::unused::{ASSIGNED_AT_ONCE, STREAMS_GROUPS};
+use super::unused::{ASSIGNED_AT_ONCE, NOT_OFFLOADED, STREAMS_GROUPS};
 
 /// Overrides `group.consumer.session.timeout.ms`.
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
@@ -56,11 +56,12 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
          `group.consumer.min.heartbeat.interval.ms` and `group.consumer.max.heartbeat.interval.ms`."),
     inherited!("consumer.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(DEAD_LETTER_COPY, Kind::Boolean, "false",
-        "Whether a dead letter has the key and value of its record, and not only headers that point to it. To turn \
-         copying on, you need the Read permission on the group and on the group's topics."),
+        "Whether a dead letter includes a copy of the failed record's key and value. Otherwise it has only headers \
+         that identify the record. To turn copying on, you need the Read permission on the group and on the group's \
+         topics."),
     key(DEAD_LETTER_TOPIC, Kind::Text, "",
-        "The topic that gets a dead letter for each failed record that a share group will not deliver again. \
-         To set the name, you need the Write permission on that topic."),
+        "The share group's dead-letter topic. When the group gives up on a failed record, it writes a dead letter to \
+         this topic. To set the name, you need the Write permission on that topic."),
     inherited!("share.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
     key(OFFSET_RESET, Kind::Text, "latest",
         "Where a share group starts in a topic that it has not read: `earliest`, `latest`, or an age such as \
@@ -74,7 +75,8 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
         "With `key`, only the oldest unfinished record of each key is delivered. This setting can change only while \
          the group has no members. Kuorum only."),
     key("share.ordering.on.failure", Kind::Choice(&["block", "skip"]), "block",
-        "Whether a record that is rejected or reaches the delivery limit blocks its key, or is skipped. Kuorum only."),
+        "What happens when a record is rejected or reaches the delivery limit. With `block`, the later records of its \
+         key wait. With `skip`, the record is skipped. Kuorum only."),
     key("share.ordering.window.records", range(1, 20_000), "20000",
         "With `share.ordering=key`, how many unfinished records per partition are considered for the next delivery. \
          Kuorum only."),
@@ -103,12 +105,12 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
 /// that Kafka marks as internal.
 #[rustfmt::skip]
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
-    inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
+    inherited!("consumer.assignor.offload.enable", Kind::Boolean, NOT_OFFLOADED),
     key(DEAD_LETTER_OWNER, Kind::Text, "",
-        "The principal, with its client address, that last set the group's dead-letter settings. Only records that \
-         this principal may read are copied into dead letters. Brokers set this value themselves, and replace any \
+        "The principal and client address of the user who last changed the group's dead-letter settings. Only records \
+         that this principal may read are copied into dead letters. Brokers set this value themselves, and replace any \
          value in a request. Kuorum only."),
-    inherited!("share.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
+    inherited!("share.assignor.offload.enable", Kind::Boolean, NOT_OFFLOADED),
     inherited!("streams.acceptable.recovery.lag", Kind::Long { min: 0 }, "10000", STREAMS_GROUPS),
     inherited!("streams.assignor.offload.enable", Kind::Boolean, STREAMS_GROUPS),
     inherited!("streams.num.warmup.replicas", range(0, 20), "2", STREAMS_GROUPS),

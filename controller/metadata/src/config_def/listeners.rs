@@ -54,12 +54,12 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
         "The listener that other nodes connect to. It may also serve clients. Defaults to `INTERNAL` if that listener \
          exists, and otherwise to `PLAINTEXT`.";
     "security.inter.broker.protocol", Text, Null,
-        "Makes the listener that is named after this protocol the inter-broker listener. An alternative to \
-         `inter.broker.listener.name`.";
+        "An alternative to `inter.broker.listener.name`. Nodes connect to the listener whose name is this protocol, \
+         such as `SSL`.";
     "controller.listener.names", List, "CONTROLLER",
-        "The names of the controllers' listeners. Use the first name to configure `controller.listener`, both in \
-         `listener.security.protocol.map` and in `listener.name.<name>.` prefixes. Brokers ignore the entries of \
-         `listeners` that have these names.";
+        "The names of the controllers' listeners. The first name stands for `controller.listener` in \
+         `listener.security.protocol.map` and in settings that begin with `listener.name.<name>.`. Brokers ignore the \
+         entries of `listeners` that have these names.";
 };
 
 /// Whether a key can be set for one listener, as `listener.name.<name>.<key>`.

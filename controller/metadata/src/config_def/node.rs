@@ -22,11 +22,12 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
          `controller.listener`. Once the quorum exists, nodes use this list only to find the controllers. Either \
          this setting or `controller.quorum.bootstrap.servers` is required.";
     "controller.quorum.bootstrap.servers", List, Null,
-        "The `host:port` of some controllers' `controller.listener`, from which a node learns the current voters.";
+        "The `controller.listener` addresses of one or more controllers, each as `host:port`. A node asks these \
+         controllers for the current voters.";
     "broker.session.timeout.ms", int(1), Null,
-        "How long a broker may send no heartbeat before it is fenced. The active controller's value applies. If \
-         unset, the timeout is three of the broker's heartbeat intervals and at least 2000 ms. The timeout is 9000 ms \
-         until the broker has reported its interval to the active controller.";
+        "How long a broker may send no heartbeat before it is fenced. The active controller's value applies. If unset, \
+         the timeout is three times the broker's heartbeat interval, but at least 2000 ms. Until the broker has \
+         reported that interval to the active controller, the timeout is 9000 ms.";
     "broker.heartbeat.interval.ms", int(1), "500", "How often a broker sends a heartbeat to the active controller.";
     "log.format", LogFormat::KIND, "text", "The format of the process's log output. Kuorum only.";
 };

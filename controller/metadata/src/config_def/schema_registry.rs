@@ -16,8 +16,8 @@ const TOKEN: &str = "schema.registry.bearer.auth.token";
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     URL, Text, Null,
-        "The schema registry with which the web page and the admin API decode records. Several URLs of one registry \
-         are separated by commas. Kuorum only.";
+        "The URL of the schema registry that the web page and the admin API use to decode records. If the registry has \
+         several URLs, separate them with commas. Kuorum only.";
     USER_INFO, Password, Null, "The login at the registry, as `USER:PASSWORD`. Kuorum only.";
     TOKEN, Password, Null, "A bearer token for the registry. Kuorum only.";
     "schema.registry.basic.auth.credentials.source", Choice(&["USER_INFO"]), Null,

@@ -56,7 +56,7 @@ settings! {
         authorizer_mode: AuthorizerMode = "authorizer.mode", AuthorizerMode::KIND, "enforce";
         /// The principals that bypass ACLs, separated by semicolons: `User:admin;User:CN=ops`.
         super_users: BTreeSet<Principal> = "super.users", Text, Null;
-        /// Whether everyone may access a resource to which no ACL applies.
+        /// Whether a resource that has no ACLs is open to everyone.
         allow_everyone_if_no_acl_found: bool = "allow.everyone.if.no.acl.found", Boolean, "false";
         /// The principals in the certificates of brokers and controllers, separated by semicolons.
         /// Only these principals may replicate partitions or join the quorum. Defaults to

@@ -55,10 +55,11 @@ settings! {
         max_sessions: usize = "group.share.max.share.sessions", int(1), "2000";
         /// How long a write to `__share_group_state` may take.
         write_timeout: Duration = "share.coordinator.write.timeout.ms", int(1), "5000";
-        /// How many updates are stored between two snapshots of a share group's state for a
-        /// partition.
+        /// How many updates the coordinator writes for a share group's partition before it writes a
+        /// new snapshot of that state.
         updates_per_snapshot: u32 = "share.coordinator.snapshot.update.records.per.snapshot", range(0, 500), "500";
-        /// The memory for decompressed batches that ordered share groups are reading. Kuorum only.
+        /// The size of the cache that holds decompressed batches for ordered share groups. Kuorum
+        /// only.
         ordering_cache_bytes: usize = "share.ordering.cache.bytes", long(0), "67108864";
         /// The memory for tracking the unfinished records of all share groups. Kuorum only.
         memory_max_bytes: usize = "share.memory.max.bytes", long(1), "268435456";

@@ -176,8 +176,8 @@ settings! {
     computed(values: &Lookup<'_>) {}
 }
 
-const COPY_LAG: &str =
-    "No effect: `archive.chunk.bytes` and `archive.chunk.ms` decide when records are uploaded.";
+const COPY_LAG: &str = "No effect: the settings `archive.chunk.bytes` and `archive.chunk.ms` decide when records are uploaded to the \
+     archive.";
 
 /// The topic keys that have no field in [`TopicConfig`].
 pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;

@@ -5,10 +5,13 @@ use super::key::Kind::{Boolean, Double, List};
 use super::key::{ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
-pub(super) const ASSIGNED_AT_ONCE: &str =
-    "No effect: partitions are assigned on the first heartbeat after a change.";
+pub(super) const ASSIGNED_AT_ONCE: &str = "No effect: when a group changes, the coordinator computes the new assignment as soon as it handles the next \
+     heartbeat.";
+pub(super) const NOT_OFFLOADED: &str = "No effect: the coordinator always computes assignments while it handles a \
+    heartbeat, never on a background thread.";
 pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not supported.";
-const THREADS: &str = "No effect: all work shares one thread per processor.";
+const THREADS: &str =
+    "No effect: the broker uses a shared thread pool, which has one thread per processor.";
 const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
 const CLEANER: &str = "No effect: logs are compacted one at a time, in steps of 1 MiB.";
 
@@ -18,7 +21,7 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "controller.quota.window.num", int(1), "11", QUOTA_WINDOWS;
     "controller.quota.window.size.seconds", int(1), "1", QUOTA_WINDOWS;
     "remote.log.storage.system.enable", Boolean, "false",
-        "No effect: `archive.url` enables tiered storage.";
+        "No effect: tiered storage is available whenever `archive.url` is set.";
     "replica.socket.timeout.ms", int(1), "30000",
         "No effect: a follower's fetch times out five seconds after `replica.fetch.wait.max.ms`.";
     "log.flush.scheduler.interval.ms", long(1), LONG_MAX, "No effect: `flush.ms` is checked ten times per second.";
@@ -37,8 +40,8 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "num.recovery.threads.per.data.dir", int(1), "2", "No effect: eight logs are recovered at a time.";
     "metric.reporters", List, "", "No effect: metrics are served at `http.listener`.";
     "config.providers", List, "",
-        "No effect: `file`, `directory` and `env` are always available, and `config.providers.<name>.class` declares \
-         another name for one of them. Providers apply only to a node's own file.";
+        "No effect: the providers `file`, `directory` and `env` are always available. To give one of them another \
+         name, set `config.providers.<name>.class`. Providers apply only to a node's own file.";
     "cordoned.log.dirs", List, "", "Only the default is accepted: cordoning a directory is not supported.",
         only_default("cordoning a directory is not supported");
     "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;
@@ -47,19 +50,19 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "follower.fetch.last.tiered.offset.enable", Boolean, "false",
         "No effect: a new follower of a tiered partition always starts where the archived records end.";
     "remote.fetch.max.wait.ms", int(1), "500",
-        "No effect: a fetch waits for the archive up to its own maximum wait time, and the download continues for \
-         the next fetch.";
+        "No effect: a fetch waits for the archive only as long as the request's own maximum wait time. An unfinished \
+         download continues, so that the next fetch can use it.";
     "remote.log.index.file.cache.total.size.bytes", long(1), "1073741824",
-        "No effect: indexes count towards `archive.cache.bytes`.";
+        "No effect: indexes from the archive are cached in memory, within the limit `archive.cache.bytes`.";
     "remote.log.manager.copier.thread.pool.size", int(1), "10", THREADS;
     "remote.log.manager.expiration.thread.pool.size", int(1), "10", THREADS;
     "remote.log.manager.follower.thread.pool.size", int(1), "2", THREADS;
     "remote.log.reader.threads", int(1), "10", THREADS;
     "group.consumer.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;
-    "group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNED_AT_ONCE;
+    "group.consumer.assignor.offload.enable", Boolean, "true", NOT_OFFLOADED;
     "group.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", "No effect: buffers are not cached.";
     "group.share.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;
-    "group.share.assignor.offload.enable", Boolean, "true", ASSIGNED_AT_ONCE;
+    "group.share.assignor.offload.enable", Boolean, "true", NOT_OFFLOADED;
     "group.streams.assignment.interval.ms", int(0), "1000", STREAMS_GROUPS;
     "group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS;
     "share.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", "No effect: buffers are not cached.";

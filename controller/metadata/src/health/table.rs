@@ -46,14 +46,14 @@ const REPLICA_FAULTS: &[HealthCode] = &[
 codes! {
     TwoQuorums = "TWO_QUORUMS", Critical, Cluster {
         meaning: "these admin addresses belong to different quorums, so clients may write to either cluster",
-        remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. After a recovery, \
-            stop the controllers of the old quorum. Otherwise correct --admin",
+        remedy: "if a node was started on an empty volume, stop it now and see docs/quorum.md. After a recovery, stop \
+            the controllers of the old quorum. Otherwise correct the addresses in --admin",
         details: "Only `kuorum status` can detect two quorums, because it asks every address in `--admin`. See [a lost \
             first node](quorum.md#the-first-node-has-lost-its-disk).",
         alert: Some("KuorumNoActiveController"),
     }
     NotAVoter = "NOT_A_VOTER", Critical, Cluster {
-        meaning: "these controllers form a quorum without this controller",
+        meaning: "the listed controllers form a quorum without this controller",
         remedy: "this controller is new, was formatted again or was removed. Admit it with `kuorum quorum add` or \
             `kuorum quorum replace`, or stop it. Ask one of the listed controllers for the cluster's health",
         details: "Do not restart the quorum's controllers until the reporting controller is admitted or stopped. See \
@@ -73,43 +73,45 @@ codes! {
     }
     LostRecords = "LOST_RECORDS", Critical, Cluster {
         meaning: "these offsets were damaged or missing on every replica, and consumers skip them",
-        remedy: "write the records again if you have them, then clear the finding by removing the file that it names",
+        remedy: "write the records again if you have them, then clear the finding by removing the file that the \
+            finding names",
         details: "That file may hold the only copy of the damaged bytes, so move it out of the log directory rather \
             than delete it. Check the disk too. A [restore point](recovery.md#restoring-a-topic) from before the \
             damage may have the records. See [repairs](repair.md).",
     }
     CommittedRecordsTruncated = "COMMITTED_RECORDS_TRUNCATED", Critical, Cluster {
-        meaning: "a replica has truncated records that were or may have been committed, without an unclean \
-            election: its leader lacked them, as after a restore from a disk snapshot",
+        meaning: "a replica has truncated records that were or may have been committed, although there was no unclean \
+            election. The leader lacked these records, for example because its disk was restored from a snapshot",
         remedy: "find the records with `kuorum salvage list`, replay those that the topic lacks, and delete the \
-            salvage items. Records that were not salvaged are reported until their broker restarts",
-        details: "Committed records are truncated if a [broker that was restored from a snapshot became leader while \
-            the other replicas were down](controller.md#restarted-replicas), or if [several machines were restored and \
-            the one with a newer snapshot started last](recovery.md#restoring-machines-from-snapshots). See [replaying \
-            salvaged records](how-to-a-power-cut.md).",
+            salvage items. If a broker could not salvage the records, the finding stays until that broker restarts",
+        details: "Two situations cause this truncation. In the first, a [broker was restored from a snapshot, and \
+            became leader while the other replicas were down](controller.md#restarted-replicas). In the second, \
+            [several machines were restored, and the machine with the newer snapshot started \
+            last](recovery.md#restoring-machines-from-snapshots). See [replaying salvaged \
+            records](how-to-a-power-cut.md).",
     }
     OfflineLogDirectories = "OFFLINE_LOG_DIRECTORIES", Critical, Cluster {
         meaning: "a log directory has failed or did not come back with its broker: its replicas are out of sync \
             and cannot lead",
-        remedy: "the broker's log says what went wrong. A disk that hung is used again once it responds; \
-            otherwise repair or replace it and start the broker again",
-        details: "Free space, [replace the disk](operations.md#replacing-a-disk), or remove the directory from \
-            `log.dirs` to rebuild its replicas on the broker's other disks. A disk counts as \
-            [hung](controller.md#a-hung-disk) when it has not responded for 5 s.",
+        remedy: "the broker's log says what went wrong. If the disk only hung, the broker uses it again once it \
+            responds. Otherwise repair or replace the disk and start the broker again",
+        details: "Depending on the cause, free some space or [replace the disk](operations.md#replacing-a-disk). You \
+            can also remove the directory from `log.dirs`; the broker then rebuilds the directory's replicas on its \
+            other disks. A disk counts as [hung](controller.md#a-hung-disk) when it has not responded for 5 s.",
         alert: Some("KuorumOfflineLogDirectory"),
     }
     DiskFull = "DISK_FULL", Critical, Cluster {
-        meaning: "a disk's free space is down to log.dir.reserve.bytes: its replicas take no records, and producers \
-            are refused for partitions that have too few other replicas",
-        remedy: "delete topics or records, lower retention, or enlarge the disk; writes resume without a restart. \
-            A segment is freed only once none of its records is kept. Do not remove segment files by hand",
+        meaning: "a disk's free space is down to log.dir.reserve.bytes: the replicas on that disk take no records. If \
+            a partition has too few replicas on other disks, producers are refused",
+        remedy: "delete topics or records, lower retention, or enlarge the disk; writes resume without a restart. A \
+            segment's space is freed only when all its records can be deleted. Do not remove segment files by hand",
         details: "See [a full disk](operations.md#a-disk-is-full).",
         alert: Some("KuorumDiskFull"),
     }
     FencedBrokers = "FENCED_BROKERS", Warning, Cluster {
         meaning: "a broker is stopped, cut off, or not caught up yet",
-        remedy: "start the broker again, or restore its network; its log says why it is still fenced. If the broker is \
-            gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
+        remedy: "start the broker again, or restore its network; the broker's log says why it is still fenced. If the \
+            broker is gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
         details: "With systemd, `systemctl start kuorum-broker` starts the broker, and `journalctl -u kuorum-broker` \
             shows its log. See [decommissioning](balancer.md#decommissioning-a-broker).",
         alert: Some("KuorumFencedBrokers"),
@@ -117,7 +119,7 @@ codes! {
     }
     UnconfirmedBrokers = "UNCONFIRMED_BROKERS", Warning, Cluster {
         meaning: "a broker has not contacted the newly active controller, so its partitions may be offline",
-        remedy: "start the broker, or wait until it has started; it is fenced if it stays silent",
+        remedy: "start the broker, or wait until it has started. If the broker stays silent, the controller fences it",
         alert: Some("KuorumNodeDown"),
     }
     NoActiveBroker = "NO_ACTIVE_BROKER", Critical, Cluster {
@@ -126,17 +128,18 @@ codes! {
         causes: &[BrokersOfAnotherQuorum, FencedBrokers],
     }
     VotersReplaced = "VOTERS_REPLACED", Warning, Cluster {
-        meaning: "another controller runs at a voter's address, and cannot vote in its place",
-        remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum remove ID` if \
-            its id is not used any more. Otherwise start the voter on its original metadata.log.dir. Until the voter \
-            is back, replaced or removed, do not restart the other controllers: the quorum could lose its majority",
+        meaning: "another controller runs at a voter's address, and cannot vote in that voter's place",
+        remedy: "if the voter's directory is lost, run `kuorum quorum replace ID`. If the voter's id is not used any \
+            more, run `kuorum quorum remove ID` instead. If the directory still exists, start the voter on its \
+            original metadata.log.dir. Until the voter is back, replaced or removed, do not restart the other \
+            controllers: the quorum could lose its majority",
         details: "See [the quorum](quorum.md#a-controller-has-lost-its-disk).",
     }
     ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Warning, Cluster {
         meaning: "a controller is stopped, paused or cut off, or has lost its directory and was reformatted",
         remedy: "start the controller again, or restore its network; the quorum works as long as a majority responds. \
-            If its directory is lost, format and start it, and run `kuorum quorum replace ID`; if it is gone for good, \
-            run `kuorum quorum remove ID`",
+            If the controller's directory is lost, format and start the controller, and run `kuorum quorum replace \
+            ID`. If the controller is gone for good, run `kuorum quorum remove ID`",
         details: "With systemd, `systemctl start kuorum-controller` starts the controller. See [a lost \
             disk](quorum.md#a-controller-has-lost-its-disk).",
         alert: Some("KuorumNodeDown"),
@@ -151,8 +154,8 @@ codes! {
         causes: &[ControllersUnreachable],
     }
     ControllerFilesDamaged = "CONTROLLER_FILES_DAMAGED", Warning, Cluster {
-        meaning: "files in a controller's metadata.log.dir are damaged, missing or older copies, so it may not \
-            start again",
+        meaning: "files in a controller's metadata.log.dir are damaged, are missing or were replaced by older copies, \
+            so the controller may not start again",
         remedy: "check the controller's disk. The controller rewrites most files by itself; if the problem lasts, \
             follow \"A controller's files are damaged\" in docs/operations.md",
         details: "See [the steps](operations.md#a-controllers-files-are-damaged).",
@@ -174,8 +177,8 @@ codes! {
         causes: &[DiskFull, ControllerFilesDamaged, VotersMoved],
     }
     NewConnectionsFail = "NEW_CONNECTIONS_FAIL", Critical, Cluster {
-        meaning: "these nodes work together only through connections that are already open, so the next restart or \
-            failover can stop the cluster",
+        meaning: "these nodes cannot open new connections to each other, and work together only through connections \
+            that are already open. The next restart or failover can stop the cluster",
         remedy: "restart nothing yet. Correct the certificate, trust store or firewall that the error points to; \
             key stores and trust stores are reloaded within ten seconds",
         alert: Some("KuorumSecurityProblem"),
@@ -183,10 +186,10 @@ codes! {
     TrustStoreUnusable = "TRUST_STORE_UNUSABLE", Critical, Cluster {
         meaning: "a listener's trust store has no usable issuer for its clients' certificates, so those clients \
             cannot log in",
-        remedy: "restart no other broker. Reissue the authority's certificate with CA:TRUE and keyCertSign, \
-            keeping its name and key, and put it into the trust store, which is reloaded within ten seconds",
-        details: "A trust store that holds only the clients' own certificates, and no authority's, is reported until \
-            one of those clients has logged in.",
+        remedy: "restart no other broker. Reissue the authority's certificate with CA:TRUE and keyCertSign, keeping \
+            its name and key. Put the new certificate into the trust store, which is reloaded within ten seconds",
+        details: "A trust store may hold only the clients' own certificates, without a certificate authority. Such a \
+            store is reported until one of those clients has logged in.",
     }
     IssuerKeysMissing = "ISSUER_KEYS_MISSING", Critical, Cluster {
         meaning: "these nodes have not obtained the token issuer's public keys, so OAUTHBEARER logins fail",
@@ -200,19 +203,19 @@ codes! {
             other brokers accept",
         remedy: "restart no other broker. This broker's log and `kuorum doctor` give the reason: correct the \
             listener's certificate, trust store or SASL settings, or the clients' logins",
-        details: "The problem is reported after five refusals, the last within five minutes, and ends with the first \
-            successful login. Another broker counts as accepting a client if the same user has logged in on that \
-            broker's listener of the same name, and that listener is not refusing the client for the same reason. If \
-            the client failed before it named a user, a login by any user counts. Refusals for an outdated SCRAM \
-            password or an expired token count only if they affect at least two users. Other refusals are reported as \
-            the note `LOGINS_REFUSED`.",
+        details: "The problem is reported after five refusals, if the latest was in the last five minutes. It ends \
+            with the first successful login. To decide whether another broker accepts a client, the check looks at \
+            that broker's listener of the same name. The same user must have logged in there, and that listener must \
+            not be refusing the client for the same reason. If the refused client never got as far as sending a user \
+            name, a login by any user is enough. Refusals for an outdated SCRAM password or an expired token count \
+            only if they affect at least two users. Other refusals are reported as the note `LOGINS_REFUSED`.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing],
     }
     NodePortsOpen = "NODE_PORTS_OPEN", Critical, Cluster {
         meaning: "ACLs are enforced, but whoever reaches these ports can read or change records without a login",
         remedy: "give the nodes certificates with `kuorum security init`, and map CONTROLLER and the inter-broker \
-            listener to SSL without plaintext.allowed, which also closes http.listener (docs/security.md). With a \
-            single broker, you can bind these ports to loopback instead",
+            listener to SSL without plaintext.allowed. That change also closes http.listener (docs/security.md). With \
+            a single broker, you can bind these ports to loopback instead",
         details: "Once the nodes use certificates, `http.listener` serves records only to nodes. \
             See [the ports](security.md#ports) and [the steps](security.md#securing-a-running-cluster).",
         alert: Some("KuorumSecurityProblem"),
@@ -223,10 +226,11 @@ codes! {
             uses up the descriptors; the broker resumes by itself",
     }
     BrokerUnreachable = "BROKER_UNREACHABLE", Warning, Cluster {
-        meaning: "a running broker is cut off from other brokers, so it leads a partition only if no other replica can",
+        meaning: "a running broker is cut off from other brokers, so it leads a partition only if no other replica can \
+            lead",
         remedy: "check that broker's firewall and network, and the advertised address and certificate of its \
             INTERNAL listener; the broker regains leadership by itself once it is reachable",
-        details: "An address at which a different broker answers counts as unreachable. See [impaired \
+        details: "A broker also counts as unreachable if a different broker answers at its address. See [impaired \
             replicas](controller.md#impaired-replicas).",
         alert: Some("KuorumBrokerLinksDown"),
         causes: &[OutOfFileDescriptors],
@@ -242,17 +246,18 @@ codes! {
         remedy: "check the disk and what else uses it; until the disk is repaired, stop that broker or move its \
             replicas away. If the finding names every broker, stop none of them, and repair the storage that they \
             share",
-        details: "A disk is slow if, for most of the last 30 s, its syncs took over 100 ms and five times as long as \
-            those of the other disks, or took over 1 s if no other disk is being written. The code also covers a disk \
-            that [hangs and stays online](controller.md#a-hung-disk). Draining the broker (moving its leaderships \
-            away) does not help, because writes also wait for followers.",
+        details: "A disk is reported if its syncs were slow for most of the last 30 s. A sync is slow if it takes over \
+            100 ms, and five times as long as the syncs of the other disks. If no other disk is being written, the \
+            threshold is 1 s. This health code also covers a disk that [hangs and stays \
+            online](controller.md#a-hung-disk). Draining the broker (moving its leaderships away) does not help, \
+            because writes also wait for followers.",
         alert: Some("KuorumSlowDisk"),
         causes: &[OutOfFileDescriptors],
     }
     DamagedLogs = "DAMAGED_LOGS", Warning, Cluster {
         meaning: "part of a replica's log is damaged or missing, and is not served",
-        remedy: "the broker repairs the log from the other replicas: make sure that their brokers are running and \
-            that this broker can reach their `http.listener`, and check this broker's disk",
+        remedy: "the broker repairs the log from the other replicas: make sure that the brokers with those replicas \
+            are running, and that this broker can reach their `http.listener`. Also check this broker's disk",
         details: "See [repairs](repair.md), and [what to do without another \
             copy](repair.md#unreadable-bytes-of-a-last-copy).",
     }
@@ -274,7 +279,7 @@ codes! {
     }
     BrokersNotInspected = "BROKERS_NOT_INSPECTED", Warning, Cluster {
         meaning: "these brokers have not answered this controller on their http.listener, so the report may miss \
-            their damaged logs, groups and transactions",
+            problems with their logs, groups and transactions",
         remedy: "if the problem lasts, check that the brokers are running, and open their http.listener port to the \
             controllers and the other brokers; log repairs need that port too",
         details: "In a cluster of several machines, `http.listener` must not be a loopback address: the controller's \
@@ -284,7 +289,7 @@ codes! {
             BrokerUnreachable, SlowDisk],
     }
     LeaderlessPartitions = "LEADERLESS_PARTITIONS", Critical, Cluster {
-        meaning: "no replica with all committed records is alive",
+        meaning: "every replica that has all the committed records is down",
         remedy: "start the brokers in these partitions' ISR and ELR (eligible leader replicas)",
         details: "`kuorum status` names the brokers. If none of them will return, [force an \
             election](operations.md#forcing-an-unclean-election).",
@@ -307,8 +312,8 @@ codes! {
         causes: REPLICA_FAULTS,
     }
     StrayLogs = "STRAY_LOGS", Warning, Cluster {
-        meaning: "a broker keeps records that the cluster does not serve and that may exist nowhere else; its log \
-            says why",
+        meaning: "a broker keeps records that the cluster does not serve. The records may exist nowhere else, and the \
+            broker's log says why it keeps them",
         remedy: "look at the records with `kuorum dump-log`, then delete the directories or move them out of \
             log.dirs",
         details: "See [stray logs](operations.md#stray-logs).",
@@ -335,8 +340,8 @@ codes! {
     HangingTransactions = "HANGING_TRANSACTIONS", Warning, Cluster {
         meaning: "a transaction is open in a partition, and its coordinator does not end it: read_committed \
             consumers are blocked",
-        remedy: "`kuorum transactions find-hanging` lists the hanging transactions that you are authorized to see, \
-            and how to abort them",
+        remedy: "`kuorum transactions find-hanging` lists the hanging transactions that you are authorized to see, and \
+            shows how to abort them",
         details: "See [waiting for a transaction](exactly-once.md#a-consumer-waits-for-a-transaction).",
         alert: Some("KuorumHangingTransactions"),
     }
@@ -361,25 +366,26 @@ codes! {
         alert: Some("KuorumArchiveProblem"),
     }
     ArchivePrefixInUse = "ARCHIVE_PREFIX_IN_USE", Warning, Cluster {
-        meaning: "a cluster that was started from a copy of this cluster's disks writes under the same archive prefix. \
-            The restore points of the two clusters are mixed, and no object is deleted",
+        meaning: "a second cluster was started from a copy of this cluster's disks, and writes under the same archive \
+            prefix. The restore points of the two clusters are mixed, and no object is deleted",
         remedy: "stop the copied cluster, then run `kuorum archive create-point`",
         details: "Before you start a cluster from copied disks, remove `archive.url` from its settings.",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveAhead = "ARCHIVE_AHEAD", Warning, Cluster {
-        meaning: "the archive has restore points that are newer than this cluster's state, as when the cluster's \
-            disks were restored from snapshots. No restore point is written or deleted, so that the existing ones \
-            stay the newest",
+        meaning: "the archive has restore points that are newer than this cluster's state, for example because the \
+            cluster's disks were restored from snapshots. The cluster neither writes nor deletes restore points, so \
+            that those newer points stay the newest in the archive",
         remedy: "restore from the newer restore points, or keep the current state and give the cluster a new archive \
             prefix: see docs/archive.md#the-archive-is-ahead",
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveDamaged = "ARCHIVE_DAMAGED", Warning, Cluster {
-        meaning: "objects that topics or restore points need are missing, damaged or inaccessible",
+        meaning: "some objects in the archive are missing, damaged or inaccessible, and topics or restore points need \
+            them",
         remedy: "remove any lifecycle rule that expires objects, bring the listed objects back from the bucket's \
-            versions or replica, and run `kuorum archive verify`. Topics that are not tiered are uploaded again for \
-            new restore points",
+            versions or replica, and run `kuorum archive verify`. If an affected topic is not tiered, the brokers \
+            upload it again, so that new restore points are complete",
         details: "The cluster checks for missing objects every six hours, and whenever the archive has moved. See \
             [objects that are lost for good](archive.md#when-something-fails).",
         alert: Some("KuorumArchiveProblem"),
@@ -392,8 +398,8 @@ codes! {
         alert: Some("KuorumArchiveProblem"),
     }
     ArchiveUnchecked = "ARCHIVE_UNCHECKED", Warning, Cluster {
-        meaning: "the check that all nodes can use the archive has not finished, which is normal for a few seconds \
-            after a failover",
+        meaning: "the controller has not finished checking that all nodes can use the archive. This is normal for a \
+            few seconds after a failover",
         remedy: "if the problem lasts, check the named nodes, and whether the object store responds",
         alert: Some("KuorumArchiveProblem"),
         causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable, BrokersNotInspected],
@@ -410,8 +416,8 @@ codes! {
             everything written since that point",
         remedy: "fix the cause that the finding names. If the cause is a partition without a leader, start one of \
             its replicas, or exclude its topic with archive.enable=false",
-        details: "Writing a restore point needs the object store, and leaders for the internal topics and for the \
-            topics that transactions use.",
+        details: "The cluster can write a restore point only while the object store works. The internal topics, and \
+            all topics that transactions use, must also have leaders.",
         alert: Some("KuorumArchiveBehind"),
         causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, ArchiveUnavailable,
             ArchiveNotShared, ArchiveReplaced, ArchiveAhead],
@@ -424,11 +430,13 @@ codes! {
         alert: Some("KuorumMirrorSourceUnreachable"),
     }
     MirrorStopped = "MIRROR_STOPPED", Critical, Cluster {
-        meaning: "these partitions no longer copy their source, because they could not stay identical to it",
+        meaning: "these partitions no longer copy their source, because further copying would make them differ from \
+            the source",
         remedy: "`kuorum mirrors status NAME` says why. Resume or recopy the partitions, or fail their topics over",
-        details: "To *recopy* a partition is to replace its records from the first one that differs from the source. \
-            While any of a mirror's partitions is stopped, the mirror copies no group's offsets. See [stopped \
-            partitions](mirrors.md#stopped-partitions) and [resuming](mirrors.md#resuming-and-recopying).",
+        details: "A *recopy* truncates a partition where it starts to differ from the source, and copies the source's \
+            records from there. While any of a mirror's partitions is stopped, the mirror does not copy the offsets of \
+            any group. See [stopped partitions](mirrors.md#stopped-partitions) and \
+            [resuming](mirrors.md#resuming-and-recopying).",
         alert: Some("KuorumMirrorStopped"),
     }
     MirrorSourceGrew = "MIRROR_SOURCE_GREW", Critical, Application {
@@ -441,10 +449,11 @@ codes! {
         alert: Some("KuorumMirrorSourceGrew"),
     }
     MirrorRecordsSalvaged = "MIRROR_RECORDS_SALVAGED", Warning, Cluster {
-        meaning: "a recopy or fail-back has moved these records to salvage, which may be their only copy",
+        meaning: "a recopy or fail-back has moved these records to salvage. The salvage items may hold the only copy \
+            of the records",
         remedy: "export or replay the records that you need with `kuorum salvage`, then delete the salvage items",
-        details: "A *recopy* replaces a mirrored partition's records from the first one that differs from the source. \
-            A *fail-back* mirrors topics back to their original cluster after a failover.",
+        details: "A *recopy* truncates a mirrored partition where it starts to differ from the source, and copies the \
+            source's records from there. A *fail-back* mirrors topics back to their original cluster after a failover.",
     }
     MirrorComparing = "MIRROR_COMPARING", Warning, Cluster {
         meaning: "these partitions copy nothing until their logs have been compared with their source",
@@ -467,7 +476,7 @@ codes! {
             settings instead of following the source's deletions.",
     }
     MirrorTopicSkipped = "MIRROR_TOPIC_SKIPPED", Warning, Cluster {
-        meaning: "these mirrors select topics or partitions of their source that they cannot copy",
+        meaning: "these mirrors cannot copy some of the source topics or partitions that they select",
         remedy: "`kuorum mirrors status NAME` names the topics and the causes",
         details: "Usually a local topic has the same name. Delete the local topic, or exclude the name from the \
             mirror with `!NAME`.",
@@ -475,14 +484,15 @@ codes! {
     }
     MirrorOffsetsStale = "MIRROR_OFFSETS_STALE", Warning, Cluster {
         meaning: "the group offsets that these mirrors copied are over a minute old, so a failover would repeat work",
-        remedy: "`kuorum mirrors status NAME` names the partition that holds the offsets back. End that partition's \
-            open transaction at the source, let the partition catch up, or fail its topic over",
+        remedy: "`kuorum mirrors status NAME` names the partition that holds the offsets back. Do one of three things: \
+            end that partition's open transaction at the source, let the partition catch up, or fail its topic over",
         details: "See [groups](mirrors.md#groups).",
         alert: Some("KuorumMirrorOffsetsStale"),
         causes: &[MirrorSourceUnreachable, MirrorStopped, MirrorLagging],
     }
     MirrorGroupConflict = "MIRROR_GROUP_CONFLICT", Warning, Application {
-        meaning: "groups of these mirrors are used in both clusters, and do not get the source's offsets",
+        meaning: "some mirrored groups are used in both clusters, so these mirrors do not copy those groups' offsets \
+            from the source",
         remedy: "`kuorum mirrors status NAME` names the groups. Stop their consumers in one of the clusters, then \
             run `kuorum mirrors promote` or `follow` with --group",
         details: "See [moving a group](mirrors.md#moving-a-group).",
@@ -521,9 +531,9 @@ codes! {
     ShareKeysBlocked = "SHARE_KEYS_BLOCKED", Warning, Application {
         meaning: "a record of an ordered share group was rejected or reached the delivery limit, so the later \
             records of its key are not delivered",
-        remedy: "`kuorum groups describe GROUP` lists the records. Records that consumers released are still \
-            retried. For the other records, fix the cause and run `kuorum groups retry GROUP --all`, or give a record \
-            up with `kuorum groups skip`",
+        remedy: "`kuorum groups describe GROUP` lists the records. If a consumer released a record, that record is \
+            still retried automatically. For the other records, fix the cause and run `kuorum groups retry GROUP \
+            --all`, or abandon a record with `kuorum groups skip`",
         details: "See [blocked keys](queues.md#blocked-keys).",
         alert: Some("KuorumShareKeysBlocked"),
     }
@@ -539,10 +549,10 @@ codes! {
         remedy: "if clients cannot connect either, correct advertised.listeners, the firewall or the load balancer, \
             and drain the broker until the address works",
         details: "The active controller connects to every client listener every 5 s, and sends ApiVersions to the \
-            listeners without TLS. An address is reported when the connection or the request has failed twice, while \
-            the same step succeeded for at least half of the brokers. If two brokers advertise the same address, the \
-            broker that registered later is reported. The broker keeps its leaderships, because clients may use a \
-            different network than the controller.",
+            listeners without TLS. An address is reported when the connection or the request has failed twice, \
+            provided that the same test succeeded for at least half of the brokers. If two brokers advertise the same \
+            address, the broker that registered later is reported. The broker keeps its leaderships, because clients \
+            may use a different network than the controller.",
         causes: &[OutOfFileDescriptors, ConnectionLimitReached],
     }
     ControllerLinkDown = "CONTROLLER_LINK_DOWN", Notice, Cluster {
@@ -560,22 +570,23 @@ codes! {
         meaning: "slow syncs delay the quorum, and can prevent elections",
         remedy: "check the disk of metadata.log.dir, and what else uses it",
         details: "A controller is reported if one write took longer than \
-            [`quorum.election.timeout.max.ms`](quorum.md#slow-disks-and-links), or if each of its last five writes \
-            took over 100 ms and five times as long as those of the other controllers.",
+            [`quorum.election.timeout.max.ms`](quorum.md#slow-disks-and-links). It is also reported if its last five \
+            writes were all slow. A write is slow if it takes over 100 ms, and five times as long as the other \
+            controllers' writes.",
     }
     ClockSkew = "CLOCK_SKEW", Notice, Cluster {
-        meaning: "clocks disagree or have jumped forward; after six hours, brokers expire records and offsets by \
-            the time that most controllers have",
+        meaning: "clocks disagree or have jumped forward; after six hours, brokers will use the time of the majority \
+            of controllers to expire records and offsets",
         remedy: "check time synchronisation (NTP) on all nodes, and correct the clocks within six hours; restart no \
             node until the clocks are correct",
-        details: "The note shows how far each node's clock is ahead or behind. The reference is the time that most \
-            brokers use for retention, and a difference below a minute shows as 0. The reference itself may be wrong. \
-            After the clocks jump forward, brokers [keep counting from the time before the jump](faults.md#clocks). \
-            For each such broker, the note also shows the time that it uses, and for how long it will do so.",
+        details: "The note compares each node's clock with the time that most brokers use for retention. That \
+            reference time may itself be wrong. A difference below a minute shows as 0. After the clocks jump forward, \
+            brokers [ignore the jump for a while when they expire data](faults.md#clocks). For each such broker, the \
+            note also shows which time the broker uses, and how much longer it will ignore the jump.",
     }
     LogBlocked = "LOG_BLOCKED", Notice, Cluster {
-        meaning: "the stderr of these nodes fails or is not read, so their log lines are delayed or lost; records \
-            are not affected",
+        meaning: "these nodes cannot write to stderr, or nothing reads it, so their log lines are delayed or lost; \
+            records are not affected",
         remedy: "free space on the disk that stderr is written to, or restart the process that reads stderr",
         details: "See [logs](monitoring.md#logs).",
         alert: Some("KuorumLogLinesLost"),
@@ -583,15 +594,16 @@ codes! {
     ControllerLogReverted = "CONTROLLER_LOG_REVERTED", Notice, Cluster {
         meaning: "within the last hour, a controller came back without metadata log entries that it had \
             acknowledged, and the quorum's leader sent those entries again",
-        remedy: "unless the controller was restored from a copy, its disk loses synced writes and should be replaced",
+        remedy: "this is expected if the controller was restored from a copy. Otherwise its disk loses synced writes \
+            and should be replaced",
     }
     UnreplicatedRecordsTruncated = "UNREPLICATED_RECORDS_TRUNCATED", Notice, Cluster {
-        meaning: "a leader was replaced before it had replicated records that it acknowledged with acks=1; a replay \
-            from salvage may duplicate records that their producers have sent again",
-        remedy: "replay or export the salvage items that you need with `kuorum salvage`, then delete them; to lose \
-            no record, produce with acks=all",
-        details: "The note ends when the salvage items are deleted or expire. Records that were not salvaged are \
-            reported until their broker restarts. See [what is \
+        meaning: "a leader was replaced before it had replicated records that it acknowledged with acks=1. Producers \
+            may have resent some of these records, so a replay from salvage may duplicate them",
+        remedy: "replay or export the salvage items that you need with `kuorum salvage`, then delete them. To avoid \
+            such losses, produce with acks=all",
+        details: "The note ends when the salvage items are deleted or expire. If a broker could not salvage the \
+            records, the note stays until that broker restarts. See [what is \
             salvaged](how-to-a-power-cut.md#records-acknowledged-with-acks1).",
     }
     FilesSetAside = "FILES_SET_ASIDE", Notice, Cluster {
@@ -606,41 +618,42 @@ codes! {
             [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's topics.",
     }
     ConfigFilesDisagree = "CONFIG_FILES_DISAGREE", Notice, Cluster {
-        meaning: "the nodes' config files disagree on a cluster-wide setting, or a node's file is unknown. The \
-            current value stays in force until all files are known and agree, and retention meanwhile keeps what any \
-            file would keep",
-        remedy: "correct the files and restart those nodes. Start, upgrade or remove a node whose file is unknown",
+        meaning: "the nodes' config files disagree on a cluster-wide setting, or a node's file is unknown. The current \
+            value stays in force until all files are known and agree. Meanwhile, retention deletes a record only if \
+            every file's settings allow that",
+        remedy: "correct the files and restart those nodes. If a node's file is unknown, start, upgrade or remove that \
+            node",
         details: "See [defaults in files](operations.md#defaults-in-files).",
         causes: &[FencedBrokers, UnconfirmedBrokers, ControllersUnreachable],
     }
     ConfigAwaitsConfirmation = "CONFIG_AWAITS_CONFIRMATION", Notice, Cluster {
-        meaning: "the brokers' files have values that earlier releases ignored, and that could lose records or \
-            refuse writes",
+        meaning: "the brokers' files have values that earlier releases ignored. Applying these values could lose \
+            records or refuse writes, so they await your confirmation",
         remedy: "remove those lines and restart the brokers, or confirm each value with `kuorum configs`",
         details: "See [defaults in files](operations.md#defaults-in-files).",
     }
     CertificatesNotReloaded = "CERTIFICATES_NOT_RELOADED", Notice, Cluster {
-        meaning: "a changed key store, trust store or revocation list cannot work, so the previous one stays in \
-            use",
+        meaning: "a changed key store, trust store or revocation list cannot work, so the node keeps using the \
+            previous version",
         remedy: "repair the file before you restart the node, because a restart discards the previous version",
         details: "See [reloading](security.md#reloading-and-expiry).",
         alert: Some("KuorumCertificateNotReloaded"),
     }
     RevocationListExpired = "REVOCATION_LIST_EXPIRED", Notice, Cluster {
-        meaning: "a certificate revocation list has expired. It still applies, but clients whose certificates were \
-            revoked after it was issued can connect",
+        meaning: "a certificate revocation list has expired. The list still applies, but it lacks newer revocations, \
+            so clients with recently revoked certificates can connect",
         remedy: "replace the file at ssl.crl.location; it is reloaded without a restart",
         alert: Some("KuorumRevocationListExpired"),
     }
     AuthorizerMissing = "AUTHORIZER_MISSING", Notice, Cluster {
-        meaning: "other nodes apply ACLs, but through these nodes any user can do anything, including changing \
-            passwords and ACLs",
+        meaning: "these nodes have no authorizer, although other nodes apply ACLs. Through these nodes any user can do \
+            anything, including changing passwords and ACLs",
         remedy: "set authorizer.class.name on every broker and controller",
         details: "Set `super.users` at the same time.",
     }
     ControllerMayFoundCluster = "CONTROLLER_MAY_FOUND_CLUSTER", Notice, Cluster {
-        meaning: "a controller's settings list no other controller, so on an empty volume it would bootstrap a \
-            second cluster",
+        meaning: "a controller's settings list no other controller. If it ever started on an empty volume, it would \
+            bootstrap a second cluster",
         remedy: "remove its controller.quorum.voters, list all controllers in \
             controller.quorum.bootstrap.servers, and restart it",
         details: "See [a lost first node](quorum.md#the-first-node-has-lost-its-disk).",
@@ -651,8 +664,8 @@ codes! {
         details: "See [the data directory](server.md#the-data-directory).",
     }
     ReplicaLimitNear = "REPLICA_LIMIT_NEAR", Notice, Cluster {
-        meaning: "these brokers hold 80 % or more of their replica limit, which is half of their open file limit; \
-            topics that do not fit are refused",
+        meaning: "these brokers hold 80 % or more of their replica limit, which is half of their open file limit. A \
+            new topic is refused if its replicas would exceed the limit",
         remedy: "raise the open file limit (ulimit -Hn) and restart these brokers, or add brokers",
         details: "See [the limit](operations.md#how-many-replicas).",
     }
@@ -666,12 +679,12 @@ codes! {
         meaning: "the internal topics have few replicas: losing one broker can stop consumer groups or transactions, \
             and losing its disk can lose their state",
         remedy: "add replicas with `kuorum topics replicate`",
-        details: "A cluster that has grown from one node keeps the few replicas that it started with. See [adding \
-            replicas](operations.md#adding-replicas).",
+        details: "If a cluster has grown from one node, its internal topics still have their original number of \
+            replicas. See [adding replicas](operations.md#adding-replicas).",
     }
     ArchiveShortRetention = "ARCHIVE_SHORT_RETENTION", Notice, Cluster {
-        meaning: "the value of archive.retention.ms is less than archive.interval.ms, so every restore point but the \
-            newest expires",
+        meaning: "the value of archive.retention.ms is less than archive.interval.ms, so all restore points expire \
+            except the newest",
         remedy: "raise archive.retention.ms to keep the restore points that still exist",
         details: "An expired restore point stays usable for one more day before it is deleted.",
     }
@@ -681,17 +694,19 @@ codes! {
     }
     RestoreUnfinished = "RESTORE_UNFINISHED", Notice, Cluster {
         meaning: "the older records of these restored partitions are only in the archive",
-        remedy: "`kuorum archive copy-inherited` brings them back to the replicas once any upgrade is finished",
+        remedy: "`kuorum archive copy-inherited` brings the records back to the replicas. If the cluster is being \
+            upgraded, finish the upgrade first",
         details: "A restore with `--rehearsal` does not download the older records.",
     }
     MirrorSourceTopicMissing = "MIRROR_SOURCE_TOPIC_MISSING", Notice, Cluster {
         meaning: "these mirrors have topics that their source no longer lists",
-        remedy: "`kuorum mirrors status NAME` names the topics. Fail a topic over, then keep or delete the copy. If \
-            the topic still exists at the source, restore the mirror's permission for it",
+        remedy: "`kuorum mirrors status NAME` names the topics. If a topic was deleted at the source, fail it over, \
+            then keep or delete the copy. If the topic still exists at the source, restore the mirror's permission to \
+            read it",
     }
     MirrorPaused = "MIRROR_PAUSED", Notice, Cluster {
-        meaning: "these mirrors are paused and copy nothing. A partition stops if the source deletes records that \
-            the mirror has not copied yet",
+        meaning: "these mirrors are paused and copy nothing. If the source meanwhile deletes records that were not \
+            copied yet, their partition stops mirroring",
         remedy: "run `kuorum mirrors resume NAME`",
         alert: Some("KuorumMirrorPaused"),
     }
@@ -713,7 +728,7 @@ codes! {
     }
     StuckGroups = "STUCK_GROUPS", Notice, Application {
         meaning: "these consumer groups have members but make no progress",
-        remedy: "`kuorum groups describe GROUP` shows the assignment, and `kuorum events --group GROUP` the \
+        remedy: "`kuorum groups describe GROUP` shows the assignment, and `kuorum events --group GROUP` shows the \
             causes of rebalances; also check the consumers' logs",
         details: "See [how far behind a group is](consumer-groups.md#how-far-behind).",
         alert: Some("KuorumGroupBehind"),
@@ -727,41 +742,40 @@ codes! {
         details: "See [slow workers](queues.md#slow-workers).",
     }
     ShareWindowFull = "SHARE_WINDOW_FULL", Notice, Application {
-        meaning: "an ordered share group has share.ordering.window.records unfinished records in a partition, so no \
-            later record of that partition is delivered, whatever its key",
-        remedy: "if the record at the reported offset is blocked, retry or skip it. Otherwise its key has a backlog, \
-            which is processed one record at a time",
+        meaning: "an ordered share group has reached its limit of unfinished records in a partition \
+            (share.ordering.window.records), so no later record of that partition is delivered, whatever its key",
+        remedy: "if the record at the reported offset is blocked, retry or skip it. Otherwise that record's key has a \
+            backlog, which is processed one record at a time",
         alert: Some("KuorumShareWindowFull"),
         causes: &[ShareKeysBlocked],
     }
     ShareRecordsExpired = "SHARE_RECORDS_EXPIRED", Notice, Application {
-        meaning: "in the last 24 hours, records were deleted before a share group had finished them. Keys that were \
-            blocked by those records continued without them, and dead letters that could not be written in time have \
-            no key or value",
+        meaning: "in the last 24 hours, records were deleted before a share group had finished them. If such a record \
+            was blocking its key, the key's later records were delivered without it. If a record was deleted before \
+            its dead letter was written, the dead letter has no key or value",
         remedy: "`kuorum events --group GROUP` shows when records were deleted, and how many",
         details: "If you need the records, [restore the topic](recovery.md#restoring-a-topic) under another name.",
     }
     ShareRecordsDiscarded = "SHARE_RECORDS_DISCARDED", Notice, Application {
         meaning: "in the last 24 hours, a share group discarded failed records, because it has no dead-letter \
             topic",
-        remedy: "read the records from the topic before retention deletes them: the leader's log gives the first \
-            offsets. Set the group's errors.deadletterqueue.topic.name",
-        details: "The note ends before the 24 hours are over if the partition's leader changes. See [dead \
-            letters](queues.md#dead-letters).",
+        remedy: "read the records from the topic before retention deletes them: the log output of the partition's \
+            leader names the first discarded offsets. Set the group's errors.deadletterqueue.topic.name",
+        details: "If the partition's leader changes, the note ends early. See [dead letters](queues.md#dead-letters).",
     }
     LoginsRefused = "LOGINS_REFUSED", Notice, Application {
         meaning: "a listener has refused every login since its broker started, and no other broker is known to \
             accept these clients",
-        remedy: "the broker's log gives the clients' addresses and the reason. Correct the clients' credentials or, \
-            if the credentials are right, the listener's certificate, trust store or SASL settings",
-        details: "The note appears after five refusals, the last within five minutes, and ends with the first \
-            successful login. It does not stop a rolling restart.",
+        remedy: "the broker's log gives the clients' addresses and the reason. Correct the clients' credentials. If \
+            the credentials are right, correct the listener's certificate, trust store or SASL settings",
+        details: "The note appears after five refusals, if the latest was in the last five minutes. It ends with the \
+            first successful login. The note does not stop a rolling restart.",
         causes: &[TrustStoreUnusable, IssuerKeysMissing, LoginsFailing],
     }
     TimestampsInWrongUnit = "TIMESTAMPS_IN_WRONG_UNIT", Notice, Application {
-        meaning: "producers of these topics send timestamps that are decades off, as if they counted in another \
-            unit: retention.ms deletes such records at once, or never",
-        remedy: "make the producers send milliseconds since 1970 or no timestamp, or set \
+        meaning: "producers of these topics send timestamps that are decades off, as if they counted in another unit \
+            than milliseconds. As a result, retention.ms deletes such records at once, or never",
+        remedy: "make the producers send milliseconds since 1970, or no timestamp at all. Alternatively, set \
             message.timestamp.type=LogAppendTime on the topic",
     }
     CertificatesExpiring = "CERTIFICATES_EXPIRING", Info, Cluster {
@@ -827,17 +841,17 @@ codes! {
         details: "See [finishing an upgrade](upgrading.md#raising-the-feature-levels).",
     }
     BalancerOff = "BALANCER_OFF", Info, Cluster {
-        meaning: "the replicas of a broker that is gone for good are not replaced. Upgraded clusters start with the \
-            balancer off",
-        remedy: "to have them replaced, set balancer.mode=heal",
+        meaning: "the balancer is off, so the replicas of a permanently lost broker are not replaced. Upgraded \
+            clusters start with the balancer off",
+        remedy: "to have such replicas replaced, set balancer.mode=heal",
         details: "The balancer moves replicas between brokers automatically. See [the balancer](balancer.md).",
     }
     ReplicasCopying = "REPLICAS_COPYING", Info, Cluster {
         meaning: "these brokers are copying records from the leaders",
-        remedy: "wait for them; if a broker is not catching up, check its disk, its network and the replication \
-            throttles",
-        details: "The note estimates the remaining time from the recent copying speed. Copying [slows down in favour \
-            of producers' writes](operations.md#background-work).",
+        remedy: "wait for the copying to finish; if a broker is not catching up, check its disk, its network and the \
+            replication throttles",
+        details: "The note estimates the remaining time from the recent copying speed. Brokers [slow the copying down \
+            to give priority to producers' writes](operations.md#background-work).",
     }
     RestoreRefilling = "RESTORE_REFILLING", Info, Cluster {
         meaning: "the replicas of restored partitions are downloading their older records from the archive",
@@ -851,14 +865,15 @@ codes! {
     ArchiveOtherClusters = "ARCHIVE_OTHER_CLUSTERS", Info, Cluster {
         meaning: "other clusters have objects at this archive.url, each under its own prefix",
         remedy: "a restore from this URL needs --point",
-        details: "The option `--point` selects a restore point, and so the cluster to restore.",
+        details: "The option `--point` selects a restore point, and thereby says which of the clusters to restore.",
     }
     VoterJoining = "VOTER_JOINING", Info, Cluster {
         meaning: "a new controller is catching up",
         remedy: "wait: the controller becomes a voter when it has caught up",
     }
     EvenVoters = "EVEN_VOTERS", Info, Cluster {
-        meaning: "an even number of voters survives no more failures than a quorum with one voter fewer",
+        meaning: "the quorum has an even number of voters, so it survives no more failures than it would with one \
+            voter fewer",
         remedy: "add a voter with `kuorum quorum add`",
     }
 }

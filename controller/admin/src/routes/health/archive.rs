@@ -82,7 +82,7 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let needed = needed.map(|it| Item::cluster(format!("{}/{}", it.url, it.prefix)));
     let inherited = Finding::new(HealthCode::ArchiveInherited, needed);
     findings.push(match is_copying {
-        true => inherited.remedy("keep that until this note ends, which it does by itself"),
+        true => inherited.remedy("keep that archive until this note ends; it ends by itself"),
         false => inherited,
     });
     findings.push(Finding::new(

@@ -25,7 +25,7 @@ pub(super) fn findings(
                 },
                 match voters - silent.len() > voters / 2 {
                     true => "wait: it takes a second or two; if it lasts, the controllers' logs say why",
-                    false => "start controllers until a majority is up; no leader is elected, broker fenced or topic created until then. If their disks are lost, see docs/recovery.md",
+                    false => "start controllers until a majority is up; until then no leader is elected, no broker is fenced and no topic is created. If the controllers' disks are lost, see docs/recovery.md",
                 }
                 .to_owned(),
             ),
