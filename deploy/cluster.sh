@@ -35,11 +35,13 @@ has_archive() { [ -f "$CLUSTER_DIR/archived" ]; }
 archive_url() { sed -n 's/^archive\.url=//p' "$CLUSTER_DIR"/controller-1/*.properties | tail -n 1; }
 
 die() { printf '%s\n' "$*" >&2; exit 1; }
-# How to call make so that it means this cluster and these programs: what is not as usual must be said each time.
+# Prints a path as one word of a shell command, in quotes if it needs them.
+quoted() { if [[ $1 =~ ^[[:alnum:]/._+@-]+$ ]]; then printf '%s' "$1"; else printf '%s' "${1@Q}"; fi; }
+# The make variables that differ from their defaults. Every make command that this script suggests includes them.
 vars=''
-[ "$CLUSTER_DIR" = "$(realpath -m .cluster)" ] || vars+=" CLUSTER_DIR=$CLUSTER_DIR"
+[ "$CLUSTER_DIR" = "$(realpath -m .cluster)" ] || vars+=" CLUSTER_DIR=$(quoted "$CLUSTER_DIR")"
 [ "$PORT_BASE" = 9092 ] || vars+=" PORT_BASE=$PORT_BASE"
-[ "$BIN_DIR" = "$(realpath -m "${CARGO_TARGET_DIR:-target}/release")" ] || vars+=" BIN_DIR=$BIN_DIR"
+[ "$BIN_DIR" = "$(realpath -m "${CARGO_TARGET_DIR:-target}/release")" ] || vars+=" BIN_DIR=$(quoted "$BIN_DIR")"
 [[ "$PORT_BASE" =~ ^[1-9][0-9]{0,4}$ ]] && [ "$PORT_BASE" -le 65493 ] || die "PORT_BASE=$PORT_BASE is no port from 1 to 65493"
 client_port() { echo $((PORT_BASE + $1 - 1)); }
 internal_port() { echo $((PORT_BASE + 10 + $1 - 1)); }
@@ -128,7 +130,7 @@ issue_certificate() { # id
 create_log() { (umask 077; : >>"$1/log"); } # directory
 
 render() { # role id [file]
-    local role=$1 n=$2 dir file key
+    local role=$1 n=$2 dir file key data
     dir=$(home "$role" "$n"); file=${3:-"$dir/$role.properties"}
     mkdir -p "$dir"
     cat "$here/config/$role.properties" >"$file.tmp"
@@ -146,8 +148,10 @@ render() { # role id [file]
             mv "$file.tmp2" "$file.tmp"
         done
     fi
+    # In sed's replacement text, & and the delimiter | must be escaped.
+    data=$(sed 's/[&|]/\\&/g' <<<"$dir/data")
     # Last, so that SET may use the placeholders too.
-    sed -i -e "s|@NODE_ID@|$n|g" -e "s|@HOST@|$(host "$n")|g" -e "s|@DATA_DIR@|$dir/data|g" \
+    sed -i -e "s|@NODE_ID@|$n|g" -e "s|@HOST@|$(host "$n")|g" -e "s|@DATA_DIR@|$data|g" \
         -e "s|@CLIENT_PORT@|$(client_port "$n")|g" -e "s|@INTERNAL_PORT@|$(internal_port "$n")|g" \
         -e "s|@HTTP_PORT@|$(http_port "$n")|g" -e "s|@QUORUM_PORT@|$(quorum_port "$n")|g" \
         -e "s|@ADMIN_PORT@|$(admin_port "$n")|g" -e "s|@VOTERS@|$(voters)|g" \
@@ -168,14 +172,16 @@ format() { # role id
 
 # Keeps SET for every start from now on, unless the programs refuse it: they say so when they are to format a disk, here one on trial.
 keep_settings() {
-    local role said before trial="$CLUSTER_DIR/trial"
+    local role said before text trial="$CLUSTER_DIR/trial"
     before=$(cat "$CLUSTER_DIR/set" 2>/dev/null) || true
     (umask 077; printf '%s\n' "$SET" >"$CLUSTER_DIR/set") # It can hold passwords.
     mkdir -p "$trial"
     for role in controller broker; do
         [ -x "$BIN_DIR/kuorum-$role" ] || continue
         render $role 1 "$trial/$role.properties"
-        sed -i "s|$(home $role 1)/data|$trial/$role|g" "$trial/$role.properties"
+        text=$(<"$trial/$role.properties")
+        text=${text//"$(home $role 1)/data"/"$trial/$role"}
+        printf '%s\n' "$text" >"$trial/$role.properties"
         said=$("$BIN_DIR/kuorum-$role" format --config "$trial/$role.properties" "--cluster-id=$(cat "$CLUSTER_DIR/cluster_id")" 2>&1) && continue
         rm -rf "$trial" "$CLUSTER_DIR/set"
         [ -z "$before" ] || (umask 077; printf '%s\n' "$before" >"$CLUSTER_DIR/set")
@@ -346,6 +352,16 @@ warn_of_ephemeral_ports() {
         echo "warning: of the ports $PORT_BASE to $last some lie in $low to $high, from where this machine takes ports for outgoing connections: one may be taken when a process starts. A PORT_BASE up to $((low - 43)) avoids that" >&2
 }
 
+# Fails if the cluster's directory was deleted while its processes ran. Their pid files are gone, so this script does not end them.
+refuse_orphans() {
+    local pids
+    [ ! -f "$CLUSTER_DIR/port_base" ] || return 0
+    # The patterns come through a pipe, so that grep does not find its own command line.
+    pids=$(printf '%s\n' "$CLUSTER_DIR"/controller-{1..3}/controller.properties "$CLUSTER_DIR"/broker-{1..9}/broker.properties |
+        grep -lsxzF -f - /proc/[0-9]*/cmdline | cut -d/ -f3 | paste -sd ' ') || true
+    [ -z "$pids" ] || die "the cluster in $CLUSTER_DIR was deleted, but its processes still run. To end them: kill -KILL $pids"
+}
+
 # What a failed `up` leaves behind.
 tell_what_runs() {
     local role n count=0
@@ -368,6 +384,8 @@ up() {
     [[ "${SECURE:-}" =~ ^[01]?$ ]] || die "SECURE=$SECURE is neither 1 nor 0"
     [[ "${ARCHIVE:-}" =~ ^[01]?$ ]] || die "ARCHIVE=$ARCHIVE is neither 1 nor 0"
     if [ "${SECURE:-}" = 1 ] || is_secure; then command -v curl >/dev/null || die "a secure local cluster needs curl: install it"; fi
+    # log.dirs is a comma-separated list, and a backslash begins an escape in a properties file.
+    [[ $CLUSTER_DIR != *[,\\]* ]] || die "the path $CLUSTER_DIR contains a comma or a backslash, so brokers cannot keep their logs there: choose another directory with CLUSTER_DIR=path (for a tour, TOUR_DIR=path)"
     mkdir -p "$CLUSTER_DIR"
     exec 9<"$CLUSTER_DIR"
     flock -n 9 || die "another 'make up' is at work in $CLUSTER_DIR"
@@ -395,6 +413,8 @@ up() {
     asleep=$(tell_what_is_paused)
     [ -z "$asleep" ] || die "$asleep"
     trap '[ $? = 0 ] || tell_what_runs' EXIT
+    # Without this, the EXIT trap would see status 0 after Ctrl-C, and would not report the nodes that keep running.
+    trap 'exit 130' INT
     # Not in a pipe: `die` ends all of it.
     while read -r role n; do
         running "$role" "$n" >/dev/null && continue
@@ -425,10 +445,14 @@ up() {
     local login=''
     if is_secure; then
         where="  export \$(make -s env$vars)"$'\n'
+        # The shell would split a path with spaces in the output of `make env`.
+        [[ $security != *[[:space:]]* ]] ||
+            where="  export KUORUM_BOOTSTRAP=$(bootstrap) KUORUM_ADMIN=$(admins) KUORUM_COMMAND_CONFIG=$(quoted "$security/admin.properties")"$'\n'
         login=$'\n'"  Log in with:    $security/admin.properties (kuorum, Java) or admin.librdkafka.properties"
     fi
-    local first="  $BIN_DIR/kuorum topics create payments --partitions 3"
-    [ -n "$fresh" ] || first="  $BIN_DIR/kuorum topics list"
+    local kuorum; kuorum=$(quoted "$BIN_DIR/kuorum")
+    local first="  $kuorum topics create payments --partitions 3"
+    [ -n "$fresh" ] || first="  $kuorum topics list"
     cat <<TXT
 
   Kafka clients:  $(bootstrap)
@@ -437,8 +461,8 @@ up() {
 
 Try next:
 $where$first
-  echo 'user_10|{"amount": 50000}' | $BIN_DIR/kuorum produce -t payments -k '|'
-  $BIN_DIR/kuorum consume -t payments -e
+  echo 'user_10|{"amount": 50000}' | $kuorum produce -t payments -k '|'
+  $kuorum consume -t payments -e
   make kill-broker ID=1$vars      # then produce and consume again
   make start-broker ID=1$vars
   make status$vars
@@ -537,6 +561,7 @@ case $command in kill|stop|start|pause|resume|wipe|replace|add)
         list=$(printf ', ID=%s' "${ids[@]:0:${#ids[@]}-1}"); die "which $what?${id:+ There is no $what $id.} Say ${list:2} or ID=${ids[-1]}"; }; fi
     [ -f "$CLUSTER_DIR/port_base" ] || die "there is no cluster in $CLUSTER_DIR: run 'make up$vars' first" ;;
 esac
+case $command in up|down|clean) refuse_orphans ;; esac
 case $command in
     up) up ;;
     add) add "$id" ;;
