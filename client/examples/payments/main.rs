@@ -5,8 +5,9 @@
 //! Needs a cluster in `KUORUM_BOOTSTRAP`, and writes to its topic `payments`:
 //! `cargo run -p kuorum-client --example payments -- 127.0.0.1:8080`
 //!
-//! For an outage: `make kill-broker ID=3`, pay, kill brokers 1 and 2, `make start-broker ID=3`.
-//! Broker 3 lacks a payment and may not lead. Start the other two, and the page recovers.
+//! To cause an outage, run `make kill-broker ID=3`, pay on the page, kill brokers 1 and 2, and run
+//! `make start-broker ID=3`. Broker 3 lacks that payment, so it is not allowed to lead. The page
+//! recovers when you start brokers 1 and 2.
 //!
 //! The producers are in `support/retries.rs`, which `make tour` runs too.
 

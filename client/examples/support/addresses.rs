@@ -55,7 +55,7 @@ pub struct Replay {
 }
 
 /// Writes both moves to a new topic, dead-letters the first, and replays the dead letters. With
-/// `in_order`, a dead letter makes the later records of its key dead letters too.
+/// `in_order`, later records with the same key also go to the dead-letter topic.
 pub async fn dead_letter_and_replay(
     brokers: &Brokers,
     topic: &str,

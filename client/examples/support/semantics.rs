@@ -23,7 +23,7 @@ pub const UNLUCKY: &str = READINGS[1];
 pub struct Outcome {
     /// How many writes ended without the producer knowing whether they were stored.
     pub in_doubt: usize,
-    /// The outcome of each Produce request, from the first one for [`UNLUCKY`] on.
+    /// The outcome of each Produce request, starting with the first request for [`UNLUCKY`].
     pub answers: String,
     /// The committed contents of the input topic.
     pub written: Vec<String>,

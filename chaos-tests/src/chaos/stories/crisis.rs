@@ -10,7 +10,7 @@ use crate::cluster::Process;
 
 /// The topic that forbids unclean elections.
 pub const CLEAN: &str = "bank-transfers";
-/// The topic that allows them.
+/// The topic that allows unclean elections.
 pub const UNCLEAN: &str = "telemetry-logs";
 
 /// Both topics with their settings, which differ only in the election policy.
@@ -42,7 +42,7 @@ pub async fn write_to_all(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// Writes 20 more records to both topics. The caller has taken broker 3 away.
+/// Writes 20 more records to both topics. The caller must first kill or isolate broker 3.
 ///
 /// # Errors
 /// If broker 3 stays in sync, or a write fails.
@@ -53,8 +53,8 @@ pub async fn write_without_broker_3(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// With only broker 3 running, waits for each topic's policy to apply. Then writes 10 records to
-/// [`UNCLEAN`], and returns their offsets.
+/// With only broker 3 running, waits until it leads [`UNCLEAN`] and [`CLEAN`] is offline. Then
+/// writes 10 records to [`UNCLEAN`], and returns their offsets.
 ///
 /// # Errors
 /// Unless [`UNCLEAN`] continues at offset 80 while [`CLEAN`] stays offline.

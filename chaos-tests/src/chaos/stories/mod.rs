@@ -58,7 +58,8 @@ pub async fn wait_until_broker_3_leads(lab: &Lab, topic: &str) -> Result<()> {
 /// Waits until the partition has no leader.
 ///
 /// # Errors
-/// If that does not happen in time, or the controllers forget which replicas are complete.
+/// If the partition still has a leader at the deadline, broker 3 is in its ISR, or neither broker 1
+/// nor broker 2 is in its ISR or ELR.
 pub async fn wait_until_offline(lab: &Lab, topic: &str) -> Result<()> {
     let offline = lab
         .partition_until(topic, "the partition is offline", |partition| {

@@ -45,7 +45,8 @@ pub async fn write_to_all(lab: &Lab, topic: &str) -> Result<()> {
     super::write_to_all(lab, topic, 0..base).await
 }
 
-/// Writes the transfers that reach only brokers 1 and 2. The caller has taken broker 3 away.
+/// Writes the transfers that reach only brokers 1 and 2. The caller must first kill or isolate
+/// broker 3.
 ///
 /// # Errors
 /// If broker 3 stays in sync, or a write fails.
@@ -57,7 +58,7 @@ pub async fn write_without_broker_3(lab: &Lab, topic: &str) -> Result<()> {
 /// Writes `count` transfers after the unclean election, and returns their offsets.
 ///
 /// # Errors
-/// Unless they reuse the offsets of the transfers that broker 3 lacks.
+/// If the new transfers do not reuse the offsets of the transfers that broker 3 lacks.
 pub async fn continue_on_broker_3(lab: &Lab, topic: &str, count: u64) -> Result<Range<u64>> {
     let (base, _) = figures(lab);
     append(lab, "after", topic, AFTER..AFTER + count, base).await
@@ -87,7 +88,7 @@ pub async fn buffer(lab: &Lab, topic: &str, count: u64) -> Result<Writing> {
 /// With the rack running again, waits for the transfers of [`buffer`] and returns their offsets.
 ///
 /// # Errors
-/// Unless they follow the last transfer from before the outage.
+/// If the buffered transfers do not directly follow the last transfer from before the outage.
 pub async fn deliver_buffered(lab: &Lab, topic: &str, writing: Writing) -> Result<Range<u64>> {
     let (base, more) = figures(lab);
     let led = lab

@@ -74,7 +74,7 @@ async fn run(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// Prints who leads the topic that forbids unclean elections, and who the one that allows them.
+/// Prints the leaders of two topics: `clean` forbids unclean elections, and `unclean` allows them.
 pub async fn show_leaders(lab: &Lab, clean: &str, unclean: &str) -> Result<()> {
     let mut rows = Vec::new();
     for (topic, policy) in [(clean, "false"), (unclean, "true")] {
@@ -94,7 +94,8 @@ pub async fn show_leaders(lab: &Lab, clean: &str, unclean: &str) -> Result<()> {
     )
 }
 
-/// Prints the last offset that all brokers had, and the first and last that broker 3 missed.
+/// Prints what each broker has at three offsets: the last one that all brokers shared, and the
+/// first and last ones that broker 3 missed.
 fn show_divergence(lab: &Lab, expected: [[&str; 4]; 3]) -> Result<()> {
     let rows = logs::side_by_side(lab, UNCLEAN, [79, 80, 99], |entry| entry.content.clone())?;
     let header = ["offset", "broker 1", "broker 2", "broker 3"];
