@@ -1,6 +1,8 @@
 //! Budi transfers money to Joko: the withdrawal and the deposit are both committed, or neither is.
 //! Run it against any cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client
 //! --example transfer`
+//!
+//! The transactions are in `support/transfers.rs`, which `make tour` runs too.
 
 #![allow(
     clippy::print_stdout,
@@ -9,11 +11,10 @@
 
 mod support;
 
-use kuorum_client::{ProducerConfig, ProducerRecord, TransactionError, TransactionalProducer};
+use kuorum_client::{ProducerConfig, TransactionError, TransactionalProducer};
 
 use crate::support::Brokers;
-
-const TOPICS: [&str; 2] = ["withdrawals", "deposits"];
+use crate::support::transfers::{TOPICS, abort_after_withdrawal, try_transfer};
 
 #[tokio::main]
 async fn main() -> support::Result {
@@ -26,10 +27,7 @@ async fn main() -> support::Result {
     transfer(&mut producer, "500000").await?;
     println!("Rp500,000 are transferred");
 
-    let given_up = producer.begin().await?;
-    let withdrawal = given_up.send(record("withdrawals", "budi", "999")).await?;
-    withdrawal.await?;
-    given_up.abort().await?;
+    abort_after_withdrawal(&mut producer, "999").await?;
     println!("Rp999 were withdrawn and not deposited: that is aborted");
 
     let after = amounts(&brokers).await?;
@@ -53,22 +51,6 @@ async fn transfer(
             outcome => return outcome,
         }
     }
-}
-
-async fn try_transfer(
-    producer: &mut TransactionalProducer,
-    amount: &str,
-) -> Result<(), TransactionError> {
-    let transaction = producer.begin().await?;
-    transaction
-        .send(record("withdrawals", "budi", amount))
-        .await?;
-    transaction.send(record("deposits", "joko", amount)).await?;
-    transaction.commit().await
-}
-
-fn record(topic: &str, who: &'static str, amount: &str) -> ProducerRecord {
-    ProducerRecord::new(topic, amount.to_owned()).with_key(who)
 }
 
 /// Sums the committed amounts in each topic.

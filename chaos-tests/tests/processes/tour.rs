@@ -27,6 +27,8 @@ const STORIES: [&str; 7] = [
 ];
 /// The page shows the outage at full size, and the test divides its numbers by this.
 const SCALE: u64 = 100;
+/// The name of the tour's directory. Its characters are special to the shell and to sed.
+const FOLDER: &str = "Budi's R&D tour";
 
 /// The directory and ports of a tour. Dropping it deletes the cluster that the tour has left.
 struct Tour {
@@ -40,7 +42,7 @@ impl Tour {
         let folder = tempfile::tempdir()?;
         let binaries = LocalCluster::built_binaries()?;
         Ok(Self {
-            cluster: LocalCluster::at(folder.path().join("tour"), port_base, binaries).for_test(),
+            cluster: LocalCluster::at(folder.path().join(FOLDER), port_base, binaries).for_test(),
             port_base,
             _folder: folder,
         })
@@ -76,6 +78,8 @@ async fn the_page_shows_what_the_tour_prints() -> Result<()> {
         ("SINGLE_NODE", "1"),
     ]);
     let printed = stdout_of(&command.output()?)?;
+    let log_directory = tour.cluster.broker_data(1);
+    ensure!(log_directory.exists(), "the data is outside TOUR_DIR");
     ensure!(!other.exists(), "the tour used CLUSTER_DIR");
 
     let path = Path::new(ROOT).join("docs/tour.md");
@@ -117,7 +121,7 @@ async fn run_printed_commands(cluster: &LocalCluster, printed: &str) -> Result<(
     let admin = cluster.admin_client()?;
     for story in stories.split("\n# ") {
         shell(&format!("{setup}\n# {story}"))?;
-        // Unlike a user, the test is quick enough to go on before restarted brokers have rejoined.
+        // Wait for restarted brokers to rejoin the ISR. A user types too slowly to need this.
         admin.wait_until_whole("telemetry-logs", SETTLE).await?;
     }
 
@@ -163,6 +167,16 @@ fn an_interrupted_tour_leaves_no_process() -> Result<()> {
 }
 
 #[test]
+fn a_tour_whose_reader_has_gone_stops_without_a_panic() -> Result<()> {
+    let tour = Tour::new(16_242)?;
+    let (reader, writer) = std::io::pipe()?;
+    drop(reader);
+    assert_fails(&tour.command().stdout(writer).output()?, "interrupted");
+    assert!(!tour.cluster.directory().exists());
+    Ok(())
+}
+
+#[test]
 fn a_tour_that_cannot_start_says_why_and_changes_nothing() -> Result<()> {
     let tour = Tour::new(16_292)?;
     let folder = tour.cluster.directory();
@@ -173,6 +187,11 @@ fn a_tour_that_cannot_start_says_why_and_changes_nothing() -> Result<()> {
     assert_fails(&tour.command().output()?, "port 16333 is not free");
     assert!(!folder.exists());
     drop(listener);
+
+    let with_comma = folder.with_file_name("a,b");
+    let output = tour.command().env("TOUR_DIR", with_comma).output()?;
+    assert_fails(&output, "contains a comma");
+    assert!(!folder.with_file_name("a").exists());
 
     // This file is how the cluster script recognises the directory of `make up`.
     fs::create_dir(folder)?;

@@ -10,6 +10,7 @@ pub mod proxy;
 pub mod renames;
 pub mod retries;
 pub mod semantics;
+pub mod transfers;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,7 +38,7 @@ pub fn text(record: &ConsumerRecord) -> String {
     String::from_utf8_lossy(value).trim().to_owned()
 }
 
-/// How many records of a topic a processor has finished, if its partitions begin at offset 0.
+/// How many records a processor has finished. Assumes that every partition begins at offset 0.
 pub fn processed(handle: &ProcessorHandle) -> i64 {
     let partitions = handle.status().into_values();
     partitions.filter_map(|status| status.frontier).sum()

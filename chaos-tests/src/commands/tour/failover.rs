@@ -1,20 +1,25 @@
-//! `failover`: a clean election, and the truncation of the old leader's uncommitted records.
+//! `failover`: a clean election, the truncation of the old leader's uncommitted records, and a
+//! slow follower that leaves the ISR.
+
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use kuorum_admin_api::Partition;
+use kuorum_admin_api::{BrokerState, Partition};
 use kuorum_chaos_tests::chaos::lab::Lab;
 use kuorum_chaos_tests::chaos::stories::append;
 use kuorum_chaos_tests::cluster::Process;
 use kuorum_chaos_tests::workload::{self, Stream};
+use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 
-use super::output::{checked_table, list, records, result, step};
+use super::output::{checked_table, line, list, records, result, step};
+use super::setup::REPLICA_LAG;
 use super::{Story, logs};
 
 const TOPIC: &str = "transfers";
 const LEADER: Process = Process::Broker(1);
 const FOLLOWERS: [Process; 2] = [Process::Broker(2), Process::Broker(3)];
 
-/// The metric's line when a broker holds no Fetch request.
+/// The line that `/metrics` shows when no Fetch request is waiting in the broker.
 const NO_WAITING_FETCH: &str =
     r#"kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation="Fetch"} 0"#;
 
@@ -22,6 +27,7 @@ pub const STORY: Story = Story {
     name: "failover",
     title: "a new leader, a new epoch and a truncation",
     by_hand: &[
+        "# Makes broker 1 the leader. If it leads already, the election is not needed.",
         "kuorum elect-leaders --type preferred --topic transfers --partition 0",
         "make kill-broker ID=1 {make}",
         "echo 'after the kill' | kuorum produce -t transfers",
@@ -67,8 +73,58 @@ async fn run(lab: &Lab) -> Result<()> {
     logs::wait_for_ends(lab, TOPIC, [6; 3]).await?;
     show_logs(lab, [&committed; 3])?;
 
+    slow_follower(lab).await?;
+
     step("For leaders that are killed under load: make chaos SCENARIO=kill-the-leader");
     Ok(())
+}
+
+async fn slow_follower(lab: &Lab) -> Result<()> {
+    const SLOW: Process = Process::Broker(3);
+    step(
+        "Pause broker 3, and write transfer 8 with acks=all. The write waits until the leader has",
+    );
+    line(&format!(
+        "removed broker 3 from the ISR, after replica.lag.time.max.ms ({} s in this cluster).",
+        REPLICA_LAG.as_secs()
+    ));
+    // An idempotent producer might ask the paused broker for its producer id, and get no answer.
+    let config = ProducerConfig::new(&address(lab, 2)?)?
+        .with("enable.idempotence", "false")?
+        .with("acks", "all")?;
+    let producer = Producer::new(config)?;
+    let began = Instant::now();
+    lab.faults.pause(SLOW)?;
+    let record = ProducerRecord::new(TOPIC, "transfer 8");
+    let offset = producer.send(record).await?.await?.offset;
+    let waited = began.elapsed();
+    result(&format!("acknowledged: offset {offset}"));
+    // The lag counts from the follower's last fetch, which began shortly before the pause.
+    ensure!(
+        waited >= REPLICA_LAG / 2,
+        "the write waited only {waited:?}"
+    );
+    let brokers = lab.admin.brokers().await?;
+    let is_active = |state| state == BrokerState::Active;
+    ensure!(
+        brokers.iter().all(|broker| is_active(broker.state)),
+        "broker 3 should leave the ISR because it lags, not because it is fenced"
+    );
+    show_partition(lab, 2, 1, &[1, 2], 7).await?;
+    logs::show_ends(lab, &[(TOPIC, [7, 7, 6])]).await?;
+
+    step("Resume broker 3. It catches up and rejoins the ISR. The leader and the epoch stay.");
+    lab.faults.resume(SLOW)?;
+    show_partition(lab, 2, 1, &[1, 2, 3], 7).await?;
+    logs::show_ends(lab, &[(TOPIC, [7; 3])]).await
+}
+
+/// The client address of one broker. A producer must bootstrap from a broker that is not paused,
+/// because a paused broker accepts connections but never answers.
+fn address(lab: &Lab, broker: usize) -> Result<String> {
+    let servers = lab.bootstrap().servers;
+    let address = servers.split(',').nth(broker - 1);
+    Ok(address.context("no such broker")?.to_owned())
 }
 
 async fn write_to_leader_alone(lab: &Lab) -> Result<()> {
@@ -81,27 +137,28 @@ async fn write_to_leader_alone(lab: &Lab) -> Result<()> {
     for follower in FOLLOWERS {
         lab.faults.pause(follower)?;
     }
-    // The leader would answer a waiting fetch with the new records, and the paused follower would
-    // find them in its socket when it resumes.
+    // Write only after the followers' pending fetches have expired. Otherwise the leader would
+    // answer them with the new records, which a follower would read from its socket on resuming.
     lab.until("the followers' last fetches have ended", async || {
         let text = lab.admin.text(&metrics).await?;
         Ok(text.lines().any(|line| line == NO_WAITING_FETCH))
     })
     .await?;
 
-    // A paused broker would never answer the producer's first request.
-    let servers = lab.bootstrap().servers;
-    let address = servers.split(',').next().context("no broker")?;
+    let address = address(lab, 1)?;
     let stream = Stream {
         acks: "1",
         ..Stream::numbers("uncommitted", TOPIC, 3, 5)
     };
-    workload::write(address, stream, &lab.history).end().await?;
+    workload::write(address.as_str(), stream, &lab.history)
+        .end()
+        .await?;
     lab.ensure_no_failed_write()?;
     logs::wait_for_ends(lab, TOPIC, [5, 3, 3]).await.map(drop)
 }
 
-/// Waits until the controllers report this state, and prints their report.
+/// Waits until the controllers report the given leader, ISR and high watermark. Prints the
+/// partition's state, and checks its epoch.
 async fn show_partition(
     lab: &Lab,
     leader: i32,

@@ -1,7 +1,8 @@
 //! `make tour`: seven stories on a cluster of their own, as `docs/tour.md` shows them.
 //!
-//! Every story prints what the cluster answered, and fails if the answer is wrong. A tour that ends
-//! well leaves its cluster running for the user to explore. Any other ending deletes the cluster.
+//! Every story prints what the cluster answered, and fails if the answer is wrong. A successful
+//! tour leaves its cluster running for the user to explore. A failed or interrupted tour deletes
+//! the cluster.
 
 mod crisis;
 mod failover;
@@ -31,6 +32,8 @@ use kuorum_chaos_tests::chaos::watch::wall_clock;
 use kuorum_chaos_tests::cluster::LocalCluster;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::output::{line, shell_word, step};
+
 /// The limit for one story, in case it hangs in a call that has no deadline of its own.
 const STORY_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -50,8 +53,9 @@ type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 struct Story {
     name: &'static str,
     title: &'static str,
-    /// Shell commands for the cluster that the story leaves. `{make}` stands for the variables that
-    /// point make at that cluster, and `{data}` for broker 1's log directory.
+    /// Shell commands and comments, which the tour prints at its end for the user to try. `{make}`
+    /// stands for the make variables of the tour's cluster, and `{data}` for broker 1's log
+    /// directory.
     by_hand: &'static [&'static str],
     run: for<'a> fn(&'a Lab) -> Running<'a>,
 }
@@ -101,6 +105,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
+            () = output::CLOSED.notified() => {}
             result = Box::pin(tour(arguments)) => return result,
         }
         bail!("interrupted; the tour's cluster is deleted")
@@ -117,13 +122,13 @@ async fn tour(arguments: &Arguments) -> Result<()> {
     let stories: Vec<&Story> = STORIES.iter().filter(is_chosen).collect();
 
     let began = Instant::now();
-    println!(
+    line(&format!(
         "Starting three brokers and three controllers in {} …",
         arguments.folder.display()
-    );
+    ));
     let (_lock, lab) = setup::start(&arguments.folder, arguments.port_base, arguments.scale)?;
     for story in &stories {
-        println!("\n== {}: {}", story.name, story.title);
+        step(&format!("== {}: {}", story.name, story.title));
         let told = tokio::time::timeout(STORY_TIMEOUT, (story.run)(&lab)).await;
         if let Err(error) = told.context("timed out").flatten() {
             let logs = setup::keep_logs(&lab)?;
@@ -131,7 +136,7 @@ async fn tour(arguments: &Arguments) -> Result<()> {
             return Err(error.context(format!("`{name}` failed; the nodes' logs are in {logs}")));
         }
     }
-    println!("\n== Done in {} s", began.elapsed().as_secs());
+    step(&format!("== Done in {} s", began.elapsed().as_secs()));
     print_next_steps(&lab, &stories)?;
     lab.leave_running();
     Ok(())
@@ -142,24 +147,32 @@ fn print_next_steps(lab: &Lab, stories: &[&Story]) -> Result<()> {
     let (bootstrap, controllers) = (cluster.bootstrap()?, cluster.admin()?);
     let page = controllers.first().context("there is no controller")?;
     let make = cluster.make_variables()?;
-    let data = std::path::absolute(cluster.broker_data(1))?;
+    let data = shell_word(&std::path::absolute(cluster.broker_data(1))?);
     let binaries = LocalCluster::built_binaries()?;
 
-    println!("\nThe tour's cluster is still running. To go on by hand, in a new shell:");
-    println!("  unset KUORUM_PROFILE KUORUM_COMMAND_CONFIG");
-    println!("  export PATH={}:$PATH", binaries.display());
-    println!("  export KUORUM_BOOTSTRAP={bootstrap}");
-    println!("  export KUORUM_ADMIN={}", controllers.join(","));
+    step("The tour's cluster is still running. To go on by hand, in a new shell:");
+    line("  unset KUORUM_PROFILE KUORUM_COMMAND_CONFIG");
+    line(&format!("  export PATH={}:$PATH", shell_word(&binaries)));
+    line(&format!("  export KUORUM_BOOTSTRAP={bootstrap}"));
+    line(&format!("  export KUORUM_ADMIN={}", controllers.join(",")));
+    let mut commands = stories.iter().flat_map(|story| story.by_hand);
+    if commands.any(|command| command.starts_with("cargo run")) {
+        line("  # `cargo run` compiles its example first, which takes minutes the first time.");
+    }
     for story in stories {
-        println!("\n  # {}", story.name);
+        step(&format!("  # {}", story.name));
         for command in story.by_hand {
             let command = command.replace("{make}", make.trim_start());
-            println!("  {}", command.replace("{data}", &data.to_string_lossy()));
+            line(&format!("  {}", command.replace("{data}", &data)));
         }
     }
     let (from, to) = (lab.wall(), wall_clock());
-    println!("\nThe stories are explained in docs/tour.md.");
-    println!("The web page has their history: {page}/#/history?from={from:.0}&to={to:.0}");
-    println!("To stop the cluster and delete its data: make clean{make}");
+    step("The stories are explained in docs/tour.md.");
+    line(&format!(
+        "The web page has their history: {page}/#/history?from={from:.0}&to={to:.0}"
+    ));
+    line(&format!(
+        "To stop the cluster and delete its data: make clean{make}"
+    ));
     Ok(())
 }

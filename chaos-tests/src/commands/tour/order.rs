@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use anyhow::{Error, Result, anyhow};
 use kuorum_chaos_tests::chaos::lab::Lab;
-use kuorum_client::ordered::MemoryRetries;
+use kuorum_client::ordered::{MemoryRetries, OrderedProcessorBuilder};
 use kuorum_client::{ConsumerRecord, FailurePolicy, OrderedProcessor, Producer, ProducerRecord};
 
 use super::Story;
-use super::output::{checked_table, list, step};
+use super::output::{checked_table, line, list, step};
 use super::support::account::{Account, DEPOSIT, WITHDRAWAL};
 use super::support::addresses::{Database, STREETS, dead_letter_and_replay};
 use super::support::renames::{NAMES, in_ordered_processor, in_thread_pool};
-use super::support::{self, Brokers, processed, text, wait_until};
+use super::support::{self, Brokers, text, wait_until};
 
 const USER: &str = "user_10";
 const PARTITIONS: i32 = 3;
@@ -33,12 +33,13 @@ async fn run(lab: &Lab) -> Result<()> {
     deposit_and_withdrawal(&brokers).await?;
     workers(&brokers).await?;
     pause_and_retry(&brokers).await?;
+    blocking_retry(&brokers).await?;
     dead_letters(&brokers).await
 }
 
 async fn deposit_and_withdrawal(brokers: &Brokers) -> Result<()> {
     step("Send a deposit of Rp1,000,000 and then a withdrawal of Rp500,000, and book them.");
-    println!("Records without a key can go to any partition; here they go to partitions 1 and 0.");
+    line("Records without a key can go to any partition; here they go to partitions 1 and 0.");
     let booking = |topic: &str, amount: i64| ProducerRecord::new(topic, amount.to_string());
     let keyless = [(DEPOSIT, 1), (WITHDRAWAL, 0)]
         .map(|(amount, partition)| booking("bookings-keyless", amount).with_partition(partition));
@@ -46,7 +47,7 @@ async fn deposit_and_withdrawal(brokers: &Brokers) -> Result<()> {
         [DEPOSIT, WITHDRAWAL].map(|amount| booking("bookings-keyed", amount).with_key(USER));
     let mut rows = Vec::new();
     for (key, bookings) in [("none", keyless), (USER, keyed)] {
-        let stored = write_and_read(brokers, &bookings).await;
+        let stored = write_and_read(brokers, PARTITIONS, &bookings).await;
         let stored = stored.map_err(Error::from_boxed)?;
         let mut account = Account::default();
         for record in &stored {
@@ -76,7 +77,7 @@ async fn deposit_and_withdrawal(brokers: &Brokers) -> Result<()> {
 async fn workers(brokers: &Brokers) -> Result<()> {
     step("Rename user_10 to Budi and then to Joko. The database is slow to store Budi.");
     let renames = NAMES.map(|name| ProducerRecord::new("user-actions", name).with_key(USER));
-    let stored = write_and_read(brokers, &renames).await;
+    let stored = write_and_read(brokers, PARTITIONS, &renames).await;
     let stored = <[ConsumerRecord; 2]>::try_from(stored.map_err(Error::from_boxed)?)
         .map_err(|stored| anyhow!("the topic should have two records: {stored:?}"))?;
     let outcomes = [
@@ -104,43 +105,67 @@ async fn workers(brokers: &Brokers) -> Result<()> {
 }
 
 async fn pause_and_retry(brokers: &Brokers) -> Result<()> {
-    const TOPIC: &str = "addresses";
     step(
         "user_10 moves to Jl. A and then to Jl. B. user_20, in another partition, moves to Jl. C.",
     );
-    println!("Storing Jl. A fails, so the consumer pauses that partition and retries.");
+    line("Storing Jl. A fails, so the consumer pauses that partition and retries.");
+    let policy = FailurePolicy::PausePartition(Arc::new(MemoryRetries::default()));
+    let builder = OrderedProcessor::builder().on_failure(policy);
+    let rows = retry_moves(brokers, "addresses", PARTITIONS, builder, 1).await?;
+    let expected = [["failing", "Jl. C"], ["recovered", "Jl. C, Jl. A, Jl. B"]];
+    checked_table(["database", "stored so far"], &rows, &expected)
+}
+
+async fn blocking_retry(brokers: &Brokers) -> Result<()> {
+    step("Repeat the moves in one partition, with a blocking retry. Now user_20 waits too.");
+    // A second worker could store Jl. C before Jl. A has failed for the first time.
+    let builder = OrderedProcessor::builder()
+        .workers(1)
+        .on_failure(FailurePolicy::StopAndRetry);
+    let rows = retry_moves(brokers, "addresses-blocking", 1, builder, 0).await?;
+    let expected = [["failing", "none"], ["recovered", "Jl. A, Jl. B, Jl. C"]];
+    checked_table(["database", "stored so far"], &rows, &expected)
+}
+
+/// Writes the three moves to a new topic and processes them. The database recovers once Jl. A has
+/// been retried and `unblocked` other moves are stored. Returns a row for the database's contents
+/// before the recovery, and a row for its contents at the end.
+async fn retry_moves(
+    brokers: &Brokers,
+    topic: &str,
+    partitions: i32,
+    builder: OrderedProcessorBuilder,
+    unblocked: usize,
+) -> Result<[[String; 2]; 2]> {
     let moves = [(USER, STREETS[0]), (USER, STREETS[1]), ("user_20", "Jl. C")]
-        .map(|(user, street)| ProducerRecord::new(TOPIC, street).with_key(user));
-    let stored = write_and_read(brokers, &moves).await;
+        .map(|(user, street)| ProducerRecord::new(topic, street).with_key(user));
+    let stored = write_and_read(brokers, partitions, &moves).await;
     let count = stored.map_err(Error::from_boxed)?.len();
 
     let database = Arc::<Database>::default();
-    let policy = FailurePolicy::PausePartition(Arc::new(MemoryRetries::default()));
-    let processor = OrderedProcessor::builder()
-        .on_failure(policy)
-        .process(database.handler())?;
+    let processor = builder.process(database.handler())?;
     let handle = processor.handle();
     let recover = async {
-        wait_until("Jl. A is retried and another record is done", || {
-            let partitions = handle.status().into_values();
-            let mut failing = partitions.filter_map(|status| status.failing);
-            failing.any(|record| record.tries >= 2) && processed(&handle) > 0
-        })
+        wait_until(
+            "Jl. A is retried and the unblocked moves are stored",
+            || {
+                let partitions = handle.status().into_values();
+                let mut failing = partitions.filter_map(|status| status.failing);
+                failing.any(|record| record.tries >= 2) && database.writes().len() >= unblocked
+            },
+        )
         .await?;
         let writes = database.writes();
         database.recover();
         Ok(writes)
     };
-    let process = Box::pin(brokers.process("movers", TOPIC, count, processor));
+    let group = format!("{topic}.movers");
+    let process = Box::pin(brokers.process(&group, topic, count, processor));
     let ((), while_failing) = tokio::try_join!(process, recover).map_err(Error::from_boxed)?;
-    checked_table(
-        ["database", "stored so far"],
-        &[
-            ["failing".to_owned(), list(while_failing)],
-            ["recovered".to_owned(), list(database.writes())],
-        ],
-        &[["failing", "Jl. C"], ["recovered", "Jl. C, Jl. A, Jl. B"]],
-    )
+    Ok([
+        ["failing".to_owned(), list(while_failing)],
+        ["recovered".to_owned(), list(database.writes())],
+    ])
 }
 
 async fn dead_letters(brokers: &Brokers) -> Result<()> {
@@ -168,10 +193,11 @@ async fn dead_letters(brokers: &Brokers) -> Result<()> {
 /// Creates the records' topic, writes them one by one, and reads the topic back.
 async fn write_and_read(
     brokers: &Brokers,
+    partitions: i32,
     records: &[ProducerRecord],
 ) -> support::Result<Vec<ConsumerRecord>> {
     let topic = &records[0].topic;
-    brokers.create(topic, PARTITIONS).await?;
+    brokers.create(topic, partitions).await?;
     let producer = Producer::new(brokers.producer_config(&[])?)?;
     for record in records {
         producer.send(record.clone()).await?.await?;

@@ -1,11 +1,12 @@
 //! `outage`: a rack fails while the only other broker is 50,000 transfers behind.
 //!
-//! The test of `docs/tour.md` runs this story at a smaller scale. It divides every number that has
-//! a thousands separator, so print such a number only if the scale divides it.
+//! The test of `docs/tour.md` runs this story at a smaller scale. It divides each number on the
+//! page that has a thousands separator by that scale. So print a separator only in numbers that
+//! shrink with the scale.
 
 use std::collections::HashSet;
 
-use anyhow::Result;
+use anyhow::{Error, Result, bail, ensure};
 use kuorum_chaos_tests::chaos::lab::Lab;
 use kuorum_chaos_tests::chaos::stories::outage::{self, CONSISTENT, RACK};
 use kuorum_chaos_tests::chaos::stories::{
@@ -14,15 +15,23 @@ use kuorum_chaos_tests::chaos::stories::{
 use kuorum_chaos_tests::cluster::Process;
 use kuorum_chaos_tests::workload;
 use kuorum_checks::history::{Event, History, Outcome};
+use kuorum_client::{Delivery, ProduceError, Producer};
 
 use super::crisis::show_leaders;
-use super::output::{checked_table, list, number, records, result, step};
+use super::output::{checked_table, line, list, number, records, result, step};
+use super::support::Brokers;
+use super::support::retries::payment;
 use super::{Story, logs};
 
 /// The topic that forbids unclean elections.
 const CLEAN: &str = "ledger-consistent";
-/// The topic that allows them.
+/// The topic that allows unclean elections.
 const UNCLEAN: &str = "ledger-available";
+/// A third topic with the settings of [`CLEAN`], for the producer whose buffer fills up.
+const PAYMENTS: &str = "payments-waiting";
+
+const BUFFER_MEMORY: usize = 16_384;
+const MAX_BLOCK_MS: u128 = 1_000;
 
 pub const STORY: Story = Story {
     name: "outage",
@@ -31,6 +40,8 @@ pub const STORY: Story = Story {
         "kuorum events -t ledger-available",
         "kuorum salvage list",
         "kuorum configs --entity-type topics --entity-name ledger-consistent --describe",
+        "# Serves a payment page until Ctrl-C. docs/tour.md shows how to cause an outage.",
+        "cargo run -p kuorum-client --example payments -- 127.0.0.1:8080",
     ],
     run: |lab| Box::pin(run(lab)),
 };
@@ -44,6 +55,7 @@ async fn run(lab: &Lab) -> Result<()> {
         number(base),
         number(more)
     ));
+    lab.topic_led_by_broker_1(PAYMENTS, &CONSISTENT).await?;
     for (topic, configs) in [(CLEAN, CONSISTENT), (UNCLEAN, AVAILABLE)] {
         lab.topic_led_by_broker_1(topic, &configs).await?;
         outage::write_to_all(lab, topic).await?;
@@ -72,16 +84,19 @@ async fn run(lab: &Lab) -> Result<()> {
     let offsets = outage::continue_on_broker_3(lab, UNCLEAN, continued).await?;
     result(&format!("{UNCLEAN} acknowledged {}", records(offsets)));
 
+    let (_producer, payments) = fill_buffer(lab).await?;
+
     step("The power returns: start the rack.");
     lab.faults.start_all(&RACK)?;
     let offsets = outage::deliver_buffered(lab, CLEAN, writing).await?;
     result(&format!("{CLEAN} acknowledged {}", records(offsets)));
+    deliver_payments(lab, payments).await?;
     lab.whole().await?;
     for broker in [1, 2] {
         result(&logs::truncation(lab, UNCLEAN, broker).await?);
     }
 
-    step("No producer saw an error. Compare what was acknowledged with what a consumer reads.");
+    step("No transfer was refused. Compare what was acknowledged with what a consumer reads.");
     lab.ensure_no_failed_write()?;
     let (clean_total, unclean_total) = (base + more + buffered, base + more + continued);
     let expected = [(CLEAN, clean_total, 0), (UNCLEAN, unclean_total, more)];
@@ -98,8 +113,64 @@ async fn run(lab: &Lab) -> Result<()> {
     result(&format!("replayed: {} records", number(replay.replayed)));
     show_counts(lab, &[(UNCLEAN, unclean_total, 0)]).await?;
 
-    step("This story killed processes, which keeps their unsynced writes. To cut links and power:");
-    println!("make chaos SCENARIO=\"power-cut-path-a power-cut-path-b\"");
+    step("This story killed processes, so their unsynced writes survived. To cut links and power:");
+    line("make chaos SCENARIO=\"power-cut-path-a power-cut-path-b\"");
+    Ok(())
+}
+
+/// Sends payments to an offline topic until the producer refuses one. Returns the producer, and the
+/// deliveries of the payments in its buffer.
+async fn fill_buffer(lab: &Lab) -> Result<(Producer, Vec<Delivery>)> {
+    step(&format!(
+        "{PAYMENTS} is offline too. Send payments to it until the producer's buffer is full."
+    ));
+    wait_until_offline(lab, PAYMENTS).await?;
+    let config = lab.bootstrap().producer()?;
+    let config = config
+        .with("buffer.memory", &BUFFER_MEMORY.to_string())?
+        .with("max.block.ms", &MAX_BLOCK_MS.to_string())?;
+    let producer = Producer::new(config)?;
+    let mut deliveries = Vec::new();
+    let blocked = loop {
+        match producer.send(payment(PAYMENTS)).await {
+            Ok(delivery) => deliveries.push(delivery),
+            Err(ProduceError::BufferFull(blocked)) => break blocked,
+            // `max.block.ms` also limits the wait for metadata, which a busy machine can exceed.
+            Err(ProduceError::NoMetadata { .. }) => {}
+            Err(error) => bail!("the buffer should fill up, but `send` failed: {error}"),
+        }
+        ensure!(deliveries.len() < BUFFER_MEMORY, "the buffer never fills");
+    };
+    ensure!(
+        !deliveries.is_empty() && blocked.as_millis() >= MAX_BLOCK_MS,
+        "`send` failed after {} payments and {blocked:?}",
+        deliveries.len()
+    );
+    result(&format!(
+        "buffer.memory={BUFFER_MEMORY} holds {} payments",
+        deliveries.len()
+    ));
+    result(&format!(
+        "the next send blocks for max.block.ms={MAX_BLOCK_MS}, and fails with BufferFull"
+    ));
+    Ok((producer, deliveries))
+}
+
+/// Waits for the buffered payments, and checks that the topic has them but not the refused one.
+async fn deliver_payments(lab: &Lab, deliveries: Vec<Delivery>) -> Result<()> {
+    let buffered = deliveries.len();
+    for delivery in deliveries {
+        delivery.await?;
+    }
+    let stored = Brokers(lab.bootstrap().servers).read(PAYMENTS).await;
+    let stored = stored.map_err(Error::from_boxed)?.len();
+    result(&format!(
+        "{PAYMENTS} acknowledged {buffered} payments, and its log has {stored}"
+    ));
+    ensure!(
+        stored == buffered,
+        "only buffered payments should be stored"
+    );
     Ok(())
 }
 

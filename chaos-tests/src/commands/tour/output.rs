@@ -1,18 +1,31 @@
 //! Prints the stories' steps and results.
 
 use std::fmt::{Debug, Display};
+use std::io::{self, Write};
 use std::ops::Range;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
+use tokio::sync::Notify;
+
+/// Notified when a write to standard output fails, for example in `make tour | head`.
+pub static CLOSED: Notify = Notify::const_new();
+
+/// Prints a line. Unlike `println!`, this does not panic if the reader has gone.
+pub fn line(text: &str) {
+    if writeln!(io::stdout(), "{text}").is_err() {
+        CLOSED.notify_one();
+    }
+}
 
 /// Says what the story does next.
 pub fn step(text: &str) {
-    println!("\n{text}");
+    line(&format!("\n{text}"));
 }
 
 /// Prints one result of the current step.
 pub fn result(text: &str) {
-    println!("    {text}");
+    line(&format!("    {text}"));
 }
 
 /// Prints results in aligned columns.
@@ -44,6 +57,16 @@ where
     table(header, actual);
     ensure!(actual == expected, "the rows should be {expected:?}");
     Ok(())
+}
+
+/// Formats a path as one word of a shell command, in quotes if it needs them.
+pub fn shell_word(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    match path.chars().all(is_plain) {
+        true => path.into_owned(),
+        false => format!("'{}'", path.replace('\'', r"'\''")),
+    }
 }
 
 /// Separates items by commas, or returns "none".

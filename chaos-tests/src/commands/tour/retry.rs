@@ -14,6 +14,7 @@ pub const STORY: Story = Story {
     name: "retry",
     title: "idempotence makes a producer's retries safe",
     by_hand: &[
+        "# dump-log warns that the directory is in use. That is expected: broker 1 is running.",
         "kuorum dump-log {data}/payments-unsafe-0 {data}/payments-safe-0",
         "cargo run -p kuorum-client --example payments",
         "cargo run -p kuorum-client --example reorder",

@@ -8,7 +8,7 @@ use anyhow::{Error, Result, anyhow};
 use kuorum_chaos_tests::chaos::lab::Lab;
 use kuorum_client::{EventId, SledStore};
 
-use super::output::{checked_table, list, step};
+use super::output::{checked_table, line, list, step};
 use super::support::{Brokers, semantics};
 use super::{Story, restarted_producer};
 
@@ -31,7 +31,7 @@ async fn run(lab: &Lab) -> Result<()> {
 
 async fn crashing_consumer(brokers: &Brokers) -> Result<()> {
     step("Write three readings, losing the acknowledgement of reading-1, and count them.");
-    println!("The consumer crashes at reading-1, between its work and its commit, and restarts.");
+    line("The consumer crashes at reading-1, between its work and its commit, and restarts.");
     let mut rows = Vec::new();
     for (name, guarantee) in semantics::ALL {
         let (input, output) = (format!("readings-{name}"), format!("counted-{name}"));
@@ -49,7 +49,10 @@ async fn crashing_consumer(brokers: &Brokers) -> Result<()> {
             ["at-least-once", "3", repeated],
             ["exactly-once", "3", "reading-0, reading-1, reading-2"],
         ],
-    )
+    )?;
+    line("The at-least-once log has 3 readings and not 4, because its producer is idempotent: the");
+    line("broker stores the retried reading-1 only once. The consumer's crash counts it twice.");
+    Ok(())
 }
 
 async fn deduplication(lab: &Lab, brokers: &Brokers) -> Result<()> {
@@ -57,7 +60,7 @@ async fn deduplication(lab: &Lab, brokers: &Brokers) -> Result<()> {
     step(
         "A producer crashes after sending a payment, and its replacement sends the payment again.",
     );
-    println!("The consumer stores each event_id in the same database transaction as its effect.");
+    line("The consumer stores each event_id in the same database transaction as its effect.");
     brokers.create(TOPIC, 1).await.map_err(Error::from_boxed)?;
     let folder = lab.cluster().directory().join("effects");
     let store = SledStore::open(folder, Duration::from_secs(3_600)).await?;

@@ -9,12 +9,16 @@ use anyhow::{Context, Result, bail, ensure};
 use kuorum_chaos_tests::chaos::lab::{Lab, Options};
 use kuorum_chaos_tests::cluster::LocalCluster;
 
-/// Marks a directory as a tour's. The running tour holds a lock on this file.
+/// The file that marks a directory as created by a tour. A running tour holds a lock on it.
 const MARKER: &str = "tour.lock";
 
+/// The cluster's `replica.lag.time.max.ms`. It is a third of the default, so that `failover` waits
+/// less for its slow follower, and it must stay well below the session timeout.
+pub const REPLICA_LAG: Duration = Duration::from_secs(10);
+
 const SETTINGS: [&str; 4] = [
-    // A busy machine must not cause an election. A killed broker is still fenced at once, because
-    // its address refuses connections.
+    // The timeout is long, so that a busy machine does not cause an election. A killed broker is
+    // still fenced at once, because its address refuses connections.
     "broker.session.timeout.ms=30000",
     // The stories name the leaders, so leadership must not return to a restarted broker by itself.
     "leader.return.delay.ms=3600000",
@@ -38,7 +42,9 @@ pub fn start(folder: &Path, port_base: u16, scale: u64) -> Result<(File, Lab)> {
     let lock = lock(folder)?;
 
     let cluster = cluster.for_test();
-    tokio::task::block_in_place(|| cluster.up(&SETTINGS.join(" ")))?;
+    let (settings, lag) = (SETTINGS.join(" "), REPLICA_LAG.as_millis());
+    let settings = format!("{settings} replica.lag.time.max.ms={lag}");
+    tokio::task::block_in_place(|| cluster.up(&settings))?;
     let options = Options {
         folder: folder.to_owned(),
         port_base,
@@ -72,7 +78,8 @@ fn delete_previous(cluster: &LocalCluster) -> Result<()> {
         return Ok(());
     }
     let _lock = lock(folder)?;
-    // Without this file the previous tour never started a process, and the script refuses to clean.
+    // If `port_base` is missing, the previous tour started no process, and `cluster.sh clean` would
+    // refuse the directory.
     if folder.join("port_base").exists() {
         cluster.clean()?;
     }

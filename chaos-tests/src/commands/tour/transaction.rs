@@ -1,12 +1,14 @@
-//! `transaction`: markers in the log, the two isolation levels, and a fenced producer.
+//! `transaction`: markers in the log, the two isolation levels, a fenced producer, and an atomic
+//! write to two topics.
 
 use anyhow::{Error, Result, bail, ensure};
 use kuorum_chaos_tests::chaos::lab::Lab;
 use kuorum_chaos_tests::chaos::stories::append;
 use kuorum_client::{Producer, ProducerRecord, TransactionError, TransactionalProducer};
 
-use super::output::{checked_table, list, result, step};
-use super::support::{Brokers, text};
+use super::output::{checked_table, line, list, result, step};
+use super::support::transfers::{TOPICS, abort_after_withdrawal, try_transfer};
+use super::support::{self, Brokers, text};
 use super::{Story, logs};
 
 const TOPIC: &str = "orders";
@@ -26,6 +28,11 @@ pub const STORY: Story = Story {
 
 async fn run(lab: &Lab) -> Result<()> {
     let brokers = Brokers(lab.bootstrap().servers);
+    markers_and_fencing(lab, &brokers).await?;
+    two_topics(&brokers).await
+}
+
+async fn markers_and_fencing(lab: &Lab, brokers: &Brokers) -> Result<()> {
     lab.topic_led_by_broker_1(TOPIC, &[]).await?;
     append(lab, "earlier records", TOPIC, 0..FIRST.cast_unsigned(), 0).await?;
     let plain_config = lab.bootstrap().producer()?;
@@ -38,18 +45,18 @@ async fn run(lab: &Lab) -> Result<()> {
     for value in ["A", "B"] {
         transaction.send(record(value)).await?.await?;
     }
-    show_readers(lab, &brokers, (202, "A, B"), (200, "none")).await?;
+    show_readers(lab, brokers, (202, "A, B"), (200, "none")).await?;
 
     step("Commit. The marker takes an offset, but no consumer receives it.");
     transaction.commit().await?;
-    show_readers(lab, &brokers, (203, "A, B"), (203, "A, B")).await?;
+    show_readers(lab, brokers, (203, "A, B"), (203, "A, B")).await?;
 
     step("Send C in a second transaction. Another producer then sends D, without a transaction.");
     let transaction = producer.begin().await?;
     transaction.send(record("C")).await?.await?;
     let plain_producer = Producer::new(plain_config)?;
     plain_producer.send(record("D")).await?.await?;
-    show_readers(lab, &brokers, (205, "A, B, C, D"), (203, "A, B")).await?;
+    show_readers(lab, brokers, (205, "A, B, C, D"), (203, "A, B")).await?;
 
     step(
         "Start a new producer with the same transactional.id. The old one then tries to commit C.",
@@ -66,7 +73,7 @@ async fn run(lab: &Lab) -> Result<()> {
         }
         outcome => bail!("the old producer should be fenced, but its commit returned {outcome:?}"),
     }
-    show_readers(lab, &brokers, (206, "A, B, C, D"), (206, "A, B, D")).await?;
+    show_readers(lab, brokers, (206, "A, B, C, D"), (206, "A, B, D")).await?;
 
     step("Read the log from the leader's disk.");
     let log = logs::read(lab, 1, TOPIC)?.split_off(&FIRST);
@@ -86,8 +93,46 @@ async fn run(lab: &Lab) -> Result<()> {
     )
 }
 
+async fn two_topics(brokers: &Brokers) -> Result<()> {
+    step("Transfer Rp500,000 in one transaction, which writes to two topics, and commit.");
+    line("Begin a transfer of Rp999, and abort it between the withdrawal and the deposit.");
+    let rows = Box::pin(transfer_and_read(brokers)).await;
+    checked_table(
+        ["topic", "read_uncommitted", "read_committed"],
+        &rows.map_err(Error::from_boxed)?,
+        &[
+            ["withdrawals", "500000, 999", "500000"],
+            ["deposits", "500000", "500000"],
+        ],
+    )
+}
+
+/// Commits one transfer and aborts another. Returns a row for each topic, with the amounts that
+/// each isolation level receives.
+async fn transfer_and_read(brokers: &Brokers) -> support::Result<Vec<[String; 3]>> {
+    for topic in TOPICS {
+        brokers.create(topic, 1).await?;
+    }
+    let config = brokers.producer_config(&[("transactional.id", "transfers-1")])?;
+    let mut producer = TransactionalProducer::new(config).await?;
+    try_transfer(&mut producer, "500000").await?;
+    abort_after_withdrawal(&mut producer, "999").await?;
+
+    let mut rows = Vec::new();
+    for topic in TOPICS {
+        let all = brokers.records(topic, "read_uncommitted").await?;
+        let committed = brokers.read(topic).await?;
+        rows.push([
+            topic.to_owned(),
+            list(all.iter().map(text)),
+            list(committed),
+        ]);
+    }
+    Ok(rows)
+}
+
 /// Prints how far each isolation level may read and what it receives. `uncommitted` and `committed`
-/// are the expected offset limit and values.
+/// each hold the offset limit and the values that are expected for that level.
 async fn show_readers(
     lab: &Lab,
     brokers: &Brokers,
