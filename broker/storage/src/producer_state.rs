@@ -70,8 +70,8 @@ pub struct Producer {
     inherited: InheritedBatches,
 }
 
-/// Leaves out `last_append` and `inherited`, which depend on local time and so differ between
-/// replicas.
+/// The comparison ignores the fields `last_append` and `inherited`. Both depend on the broker's
+/// local time, so they differ between replicas.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
         let Self {

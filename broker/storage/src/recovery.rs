@@ -165,9 +165,9 @@ impl<D: Dir> Recoverer<'_, D> {
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Unreadable if known.recovery_point > Offset::ZERO => {
-                // The checkpointed log start may be stale, so raise it to the first segment's base
-                // offset, as `check_start` does. With a stale log start, recovery would report
-                // deleted records as lost.
+                // The `log-start` file is unreadable, so fall back to the checkpointed log start.
+                // That value may be too low, and recovery would then report deleted records as
+                // lost. So raise it to the first segment's base offset, as `check_start` does.
                 let first = bases(&entries).first().copied();
                 let start = known.log_start.max(first.unwrap_or_default());
                 START.write(dir, start)?;
@@ -342,8 +342,10 @@ impl<D: Dir> Recoverer<'_, D> {
         // start may be higher, but the segments in between are still needed to rebuild the producer
         // state.
         let deleted_below = self.marked_start.unwrap_or(log_start);
-        // First drop the superseded segments, whose offsets an earlier segment also holds.
-        // Otherwise that earlier segment could seem to end below the log start, and be deleted.
+        // First drop the superseded segments, whose offsets compaction has merged into an earlier
+        // segment. `drop_below_start` assumes that each segment ends where the next begins. A
+        // superseded segment would make the merged segment look too short, and the merged segment
+        // could be deleted by mistake.
         let current = self.drop_superseded(&bases(entries))?;
         let mut bases = self.drop_below_start(&current, deleted_below)?;
         let names = entries.iter().filter_map(|entry| parse_name(&entry.name));

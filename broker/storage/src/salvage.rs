@@ -295,7 +295,8 @@ pub(crate) struct Source<'a, D: Dir> {
     pub(crate) omits_idempotent: bool,
 }
 
-/// Whether a producer with an id wrote the batch. That includes transactions and their markers.
+/// Returns whether the batch has a producer id. Transactional batches and transaction markers have
+/// one too.
 pub(crate) fn is_idempotent(batch: &BatchView<'_>) -> bool {
     batch.producer_id() != ProducerId::NONE
 }

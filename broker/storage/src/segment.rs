@@ -178,8 +178,9 @@ impl<D: Dir> Segment<D> {
         Self::create_files(dir, base, "", now)
     }
 
-    /// Creates an empty segment for a copy that can be abandoned. Its file names have the suffix
-    /// `ending`, until it is [renamed](Self::renamed).
+    /// Creates an empty segment as the target of an optional copy. On a full disk, its writes fail
+    /// instead of waiting for space. Its file names have the suffix `ending` until the segment is
+    /// [renamed](Self::renamed).
     pub(crate) fn create_as(
         dir: &D,
         base: Offset,

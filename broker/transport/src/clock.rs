@@ -31,8 +31,9 @@ struct Inner {
     wall: Wall,
     /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
     confirmed: AtomicI64,
-    /// The upper limit of the wall time that is used to expire data. The value is a [`WallOrigin`]:
-    /// a wall clock's reading at monotonic time zero.
+    /// A reference clock that limits the time used to expire data: that time must not run ahead of
+    /// the reference clock. It is stored as a [`WallOrigin`], which is the clock's reading at
+    /// monotonic time zero.
     expiry_limit: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]
@@ -94,8 +95,8 @@ impl Clock {
         self.inner.confirmed.store(origin.0, Ordering::Relaxed);
     }
 
-    /// Keeps [`Self::earliest_now`] from getting ahead of the wall clock that `origin` describes.
-    /// The caller must call this again whenever the limit changes.
+    /// Sets the reference clock for expiring data to `origin`. [`Self::earliest_now`] does not run
+    /// ahead of that clock. Call this again whenever the reference clock changes.
     pub fn limit_expiry(&self, origin: WallOrigin) {
         self.inner.expiry_limit.store(origin.0, Ordering::Relaxed);
     }

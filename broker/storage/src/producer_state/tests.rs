@@ -164,8 +164,8 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     }
 }
 
-/// Writes `counts[i]` single-record batches under the leader with index `i`. Each batch's offset
-/// equals its sequence number.
+/// Writes single-record batches under a series of leaders. `counts` has the number of batches for
+/// each leader. Each batch's offset equals its sequence number.
 fn under_leaders(counts: &[i32], transactional: bool) -> Story {
     let mut story = Story::new();
     let mut sequences = 0..;
@@ -183,8 +183,9 @@ fn under_leaders(counts: &[i32], transactional: bool) -> Story {
 
 #[test]
 fn the_last_five_batches_under_each_recent_leader_are_duplicates() {
-    // Each case has the number of batches written under each leader, and the sequences whose
-    // retries are no longer recognised as duplicates.
+    // Each case is `(counts, expected)`:
+    // - `counts`: the number of batches written under each successive leader.
+    // - `expected`: the sequence numbers whose retries are no longer recognised as duplicates.
     let cases: [(&[i32], &[i32]); 5] = [
         (&[7], &[0, 1]),
         (&[7, 7], &[0, 1, 7, 8]),
@@ -256,9 +257,11 @@ fn a_transaction_is_open_until_its_marker() {
     );
 }
 
-/// Each step is a transactional batch (epoch, first sequence, records) and the expected result, or
-/// a transaction marker with that producer epoch. The producer state is saved to a snapshot and
-/// reloaded after every step.
+/// Each `Step` sends one transactional batch. Its fields are the producer epoch, the first sequence
+/// number, the record count and the expected result. The result is a base offset, `dup` with the
+/// original's offset, or a Kafka error code such as 59. The step `END` writes a commit marker.
+///
+/// The producer state is saved to a snapshot and reloaded after every step.
 #[test]
 fn a_transactional_batch_is_a_duplicate_only_within_the_open_transaction() {
     const MAX: i32 = i32::MAX;

@@ -312,10 +312,11 @@ impl<D: Dir> Recoverer<'_, D> {
         reason: &str,
     ) -> io::Result<Ending> {
         if segment.log.has_failed_reads() {
-            // A crash cannot explain unreadable bytes at the end of the log, so they may hold
-            // acknowledged records.
+            // A crash leaves torn writes, but not unreadable bytes. So this is real damage, and the
+            // unreadable bytes may hold acknowledged records.
             self.note_corruption(expected, "the end of the log cannot be read");
-            // A copy of unreadable bytes would hold only filler, so the file itself is kept.
+            // Keep the original file under a `.damaged` name. Copying the unreadable bytes would
+            // save only filler.
             segment.replace_by_copy(self.dir, Some(&file_name(expected, DAMAGED)))?;
         } else if rest.valid_batch || expected < self.claims.flushed {
             self.quarantine_bytes(segment, expected, file_end - segment.size)?;

@@ -151,8 +151,9 @@ fn what_was_acknowledged_alone_is_saved_without_idempotent_batches() {
         reason: ACKNOWLEDGED_ALONE,
         ..cause()
     };
-    // Each row has the log's batches (`i` for idempotent, `p` for plain), the range of batch
-    // indexes to salvage, and the indexes that should be saved.
+    // - `batches`: one letter per batch in the log, `i` for idempotent and `p` for plain.
+    // - `range`: the indexes of the batches to salvage.
+    // - `expected`: the indexes of the batches that must be saved.
     for (batches, range, expected) in [
         ("ppppppppp", 1..8, vec![1, 2, 3, 4, 5, 6, 7]),
         ("ppppppppp", 0..3, vec![0, 1, 2]),

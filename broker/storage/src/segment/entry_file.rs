@@ -117,8 +117,8 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         ignore_missing(self.file.set_len(self.written * N as u64))?;
         self.last = count.checked_sub(1).map(|at| self.get(at)).transpose()?;
         match self.file.has_failed_reads() {
-            // The last entry may consist of filler bytes from an unreadable block. Every later
-            // entry would then seem out of order and be refused, so empty the file.
+            // A failed read returns filler bytes, so `self.last` may now be garbage. New entries
+            // would then seem out of order and be refused. Empty the file to prevent that.
             true => self.truncate(0),
             false => Ok(()),
         }

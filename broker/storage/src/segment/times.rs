@@ -43,7 +43,8 @@ impl<D: Dir> TimeCheck<D> {
         }
     }
 
-    /// Returns the highest timestamp before any damage, and the last offset of its batch.
+    /// Scans the segment's batches, and stops at the first damaged one. Returns the highest
+    /// timestamp found, and the last offset of the batch that has that timestamp.
     ///
     /// # Errors
     /// Any disk error, including a block that cannot be read.

@@ -35,9 +35,9 @@ use crate::{OwnListener, Resolver, tls};
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The TLS handshake has its own timeout, because a busy peer needs CPU time to complete it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A 403 response closes its connection only if the connection is at least this old. A controller
-/// that has lost its disk refuses dozens of requests a second, and a TLS handshake for each request
-/// would overload that controller.
+/// After a 403 response the client reconnects, but only if the connection is at least this old. The
+/// limit protects a controller that has lost its disk. Such a controller refuses dozens of requests
+/// a second, and a new TLS handshake after each refusal would overload it.
 const FORBIDDEN_RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle time before the first TCP keepalive probe, and the time between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
