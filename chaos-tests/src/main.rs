@@ -35,7 +35,7 @@ enum Command {
     PowerCut(power_cut::Arguments),
     /// Runs applications on stock clients through seeded faults and routine operations.
     Soak(soak::Arguments),
-    /// Tells seven stories of ordering, retries, transactions and failover.
+    /// Demonstrates ordering, retries, transactions and failover on a local cluster.
     Tour(tour::Arguments),
 }
 

@@ -1,6 +1,6 @@
-//! Measures three nodes end to end: starting, creating topics, restarting and failing over. Then
-//! measures throughput and latency, and shows each result beside this machine's limit, measured in
-//! the same run.
+//! Measures how long a three-node cluster takes to start, create topics, restart and fail over.
+//! Then measures throughput and latency. For comparison, the same run also measures the best values
+//! that this machine can reach.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

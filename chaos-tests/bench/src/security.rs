@@ -30,7 +30,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs the same load on three clusters in turn: plaintext, with client TLS, and with node TLS too.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The most MiB that a topic takes. A trial lasts a second for each 100.
+    /// The size limit of a topic, in MiB. Each trial lasts one second per 100 MiB of this value.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     mebibytes: u32,
     /// The number of rounds, of which the median counts.
@@ -39,7 +39,7 @@ pub struct Arguments {
     /// Where the clusters keep their data.
     #[arg(long, default_value = ".bench/security")]
     folder: PathBuf,
-    /// The first of 50 ports.
+    /// The first of the 50 consecutive ports that the benchmark uses.
     #[arg(long, default_value_t = 31_292)]
     port_base: u16,
 }

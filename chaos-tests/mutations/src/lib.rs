@@ -143,9 +143,10 @@ pub enum Mutation {
     /// A follower keeps fetching past offsets at which its leader has already removed tombstones
     /// and transaction markers.
     FollowerSkipsPurges,
-    /// A restarted follower takes equal leader epochs as proof of equal records.
+    /// A restarted follower assumes that its records match the leader's if the leader epochs match.
     EpochsProveHistory,
-    /// A restarted controller takes equal log ids as proof of equal entries.
+    /// A restarted controller assumes that its Raft entries match the leader's if the log ids
+    /// match.
     TermsProveHistory,
     /// A broker applies retention and compaction without confirming that its metadata is current.
     MetadataUnconfirmed,
@@ -191,9 +192,9 @@ pub enum Mutation {
     /// The Metadata response reports no leader for a partition whose leader has just become
     /// unreachable.
     MetadataHidesLostLeader,
-    /// A producer that is waiting for a group coordinator is disconnected, so that it looks up the
-    /// coordinator again. This happens only once, even if the producer is still waiting after it
-    /// has reconnected.
+    /// The broker disconnects a producer that is waiting for a group coordinator only once. The
+    /// disconnection makes the producer look up the coordinator again, so it should be repeated
+    /// while the producer keeps waiting.
     OffsetSendersAreWokenOnce,
     /// The coordinator treats a partition as revoked whenever a KIP-848 member's heartbeat does not
     /// list it as owned, even if the member is about to take that partition.

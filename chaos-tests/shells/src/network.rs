@@ -106,8 +106,9 @@ impl SimNetwork {
         let connected = self.resolver.connect(address, TcpStream::connect).await;
         if connected.is_err() && self.has_partitions {
             sleep(REFUSAL_DELAY).await;
-            // Report a timeout, because a controller would take a refused connection as proof that
-            // the broker is dead.
+            // The simulator refuses connections over a cut link, where a real network would time
+            // out. Report a timeout, because a controller would take a refused connection as proof
+            // that the broker is dead.
             return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(route.filter(connected?))

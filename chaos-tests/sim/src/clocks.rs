@@ -74,7 +74,8 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        // The controllers run either on the brokers' machines or on separate machines.
+        // `first` is the first controller's machine: either a broker's machine or a separate one.
+        // `count` is the number of controllers, 1 or 3.
         let (first, count) = (BROKERS * random.below(2), 1 + 2 * random.below(2));
         Self {
             random,
@@ -106,8 +107,8 @@ impl World {
         self.settle(10 * DAY_MS)
     }
 
-    /// Sets all clocks to `ahead_ms` past the true time, and checks that the brokers adopt the new
-    /// time although they restart in turn.
+    /// Sets all clocks to `ahead_ms` past the true time. Then checks that every broker adopts the
+    /// new time, even though brokers keep restarting one at a time.
     fn settle(&mut self, ahead_ms: i64) -> Result<(), Violation> {
         self.machines.fill(ahead_ms);
         self.note(&format!("all clocks are {ahead_ms} ms ahead"));

@@ -1,7 +1,9 @@
-//! The applications of the soak test. Each stock (third-party) Kafka client runs the same
-//! applications in a process of its own (see `conformance/python/soak.py`), and also runs a worker
-//! of the ordered share group. The Rust client writes with `acks=1`. The history records every
-//! result that a client reports, and a final read of each topic.
+//! The applications of the soak test.
+//!
+//! Each third-party Kafka client library runs the same set of applications, in one process per
+//! library (see `conformance/python/soak.py`). Each library also runs a worker of the ordered share
+//! group. Kuorum's Rust client writes with `acks=1`. The history records every result that a client
+//! reports, and a final read of each topic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

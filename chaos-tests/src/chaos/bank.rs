@@ -36,7 +36,7 @@ pub(super) struct Books {
     pub is_away: bool,
     /// How long each call from a worker to the database takes.
     pub delay: Duration,
-    /// How many of the next calls to the database never return.
+    /// The number of upcoming database calls that will hang forever.
     pub hangs: usize,
 }
 

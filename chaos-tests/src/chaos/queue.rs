@@ -44,9 +44,9 @@ pub(super) async fn is_drained(lab: &Lab) -> Result<bool> {
 
 /// Records the dead letters in the run's history, as share group events.
 ///
-/// The dead-letter topic is read into a temporary history first. In the run's history, the reads
-/// would fail the checkers of ordinary topics, which expect a producer for each record and no
-/// duplicates.
+/// The dead-letter topic is read into a temporary history first. If the raw reads went into the
+/// run's history, the checkers would treat it as an ordinary topic. They would then fail, because
+/// its records have no known producer and may be duplicated.
 pub(super) async fn note_letters(lab: &Lab) -> Result<()> {
     let letters = History::default();
     workload::read_all(lab.bootstrap(), "letters", LETTERS, 1, &letters).await?;

@@ -29,16 +29,16 @@ pub struct Arguments {
     /// Selects the scenarios of --smoke.
     #[arg(long, env = "SAMPLE", default_value_t = 1)]
     sample: u64,
-    /// Only the scenarios that need the chaos build (true), or only the others (false).
+    /// If true, runs only the scenarios that need the chaos build. If false, runs only the others.
     #[arg(long, value_name = "BOOL", conflicts_with = "scenarios")]
     needs_chaos_build: Option<bool>,
-    /// What there is, with the rules it guards.
+    /// Lists the scenarios, each with the safety rules that it tests.
     #[arg(long)]
     list: bool,
-    /// Divides the sizes of the power cut's story.
+    /// Divides the record counts of the power-cut scenario by this number.
     #[arg(long, env = "SCALE", default_value_t = 1)]
     scale: u64,
-    /// Decides what a power cut takes.
+    /// The random seed that selects which writes a power cut loses.
     #[arg(long, env = "SEED", default_value_t = 1)]
     seed: u64,
     /// Goes on with other seeds until so many minutes are over.

@@ -43,8 +43,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     sandbox::enter()?;
     let (minutes, seed, secure) = (arguments.minutes, arguments.seed, arguments.secure);
-    // The name includes the seed and the security mode, so that different runs can share the
-    // machine.
+    // The name of the run's folder includes the seed and the security mode, so that different runs
+    // on one machine do not collide.
     let name = format!("soak-{seed}{}", if secure { "-secure" } else { "" });
     let options = Options {
         folder: arguments.folder.join(&name),

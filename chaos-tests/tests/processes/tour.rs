@@ -25,7 +25,8 @@ const STORIES: [&str; 7] = [
     "crisis",
     "outage",
 ];
-/// The page shows the outage at full size, and the test divides its numbers by this.
+/// The test runs the tour with its record counts divided by this number. `docs/tour.md` shows the
+/// full counts.
 const SCALE: u64 = 100;
 /// The name of the tour's directory. Its characters are special to the shell and to sed.
 const FOLDER: &str = "Budi's R&D tour";
@@ -67,7 +68,7 @@ async fn the_page_shows_what_the_tour_prints() -> Result<()> {
     let tour = Tour::new(16_092)?;
     let mut command = tour.command();
     command.env("SCALE", scale.to_string());
-    // The variables of another cluster, which the tour must ignore.
+    // Set environment variables that describe another cluster. The tour must ignore them.
     let other = tour.cluster.directory().with_file_name("other");
     command.env("CLUSTER_DIR", &other).envs([
         ("PORT_BASE", "16142"),
@@ -103,7 +104,8 @@ async fn the_page_shows_what_the_tour_prints() -> Result<()> {
     run_printed_commands(&tour.cluster, &printed).await
 }
 
-/// Runs the commands that the tour ends with, except for the examples, which have their own tests.
+/// Runs the shell commands that the tour prints at its end. Skips the `cargo run` examples, which
+/// have their own tests.
 async fn run_printed_commands(cluster: &LocalCluster, printed: &str) -> Result<()> {
     let (_, ending) = printed.split_once("\n== Done").context("no ending")?;
     let commands = ending.lines().filter_map(|line| line.strip_prefix("  "));
@@ -114,14 +116,16 @@ async fn run_printed_commands(cluster: &LocalCluster, printed: &str) -> Result<(
         let mut bash = Command::new("bash");
         bash.args(["-exo", "pipefail", "-c", script])
             .current_dir(ROOT)
-            // Under `make test`, this would override the printed variables.
+            // Under `make test`, an inherited `MAKEFLAGS` would override the make variables that
+            // the printed commands set.
             .env_remove("MAKEFLAGS");
         stdout_of(&bash.output()?)
     };
     let admin = cluster.admin_client()?;
     for story in stories.split("\n# ") {
         shell(&format!("{setup}\n# {story}"))?;
-        // Wait for restarted brokers to rejoin the ISR. A user types too slowly to need this.
+        // Wait for restarted brokers to rejoin the ISR. The printed commands omit this wait,
+        // because the brokers rejoin faster than a user can type.
         admin.wait_until_whole("telemetry-logs", SETTLE).await?;
     }
 
@@ -142,7 +146,7 @@ fn an_interrupted_tour_leaves_no_process() -> Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    // Broker 3 is the last process to start.
+    // Wait until the whole cluster is running. Broker 3 is the last process to start.
     let deadline = Instant::now() + SETTLE;
     while !tour.cluster.is_running(Process::Broker(3)) && Instant::now() < deadline {
         ensure!(
@@ -193,7 +197,8 @@ fn a_tour_that_cannot_start_says_why_and_changes_nothing() -> Result<()> {
     assert_fails(&output, "contains a comma");
     assert!(!folder.with_file_name("a").exists());
 
-    // This file is how the cluster script recognises the directory of `make up`.
+    // Imitate a directory that `make up` created. The cluster script recognises such a directory by
+    // its `port_base` file.
     fs::create_dir(folder)?;
     fs::write(folder.join("port_base"), "16292")?;
     assert_fails(&tour.command().output()?, "was not created by a tour");

@@ -328,8 +328,8 @@ impl Bench {
             is_held,
         );
         crowd.leave().await?;
-        // Wait for the cluster to recover, or coordinators would move back during the next
-        // measurement.
+        // Wait until the cluster has recovered from the restarts. Otherwise coordinators would move
+        // back to their preferred brokers during the next measurement.
         self.whole().await
     }
 

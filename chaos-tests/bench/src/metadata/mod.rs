@@ -221,9 +221,11 @@ async fn many_partitions(mut setup: Setup, partitions: usize, table: &mut Table)
     Ok(())
 }
 
-/// Checks that repeatedly creating and deleting a topic does not grow disk or memory use. Both rise
-/// and fall with metadata snapshots, so the last quarter of the run is compared with the third.
-/// Memory is compared by its median, because its brief peaks vary by a fifth.
+/// Checks that repeatedly creating and deleting a topic does not grow disk or memory use.
+///
+/// Usage rises and falls with each metadata snapshot, so single samples cannot be compared. The
+/// check instead compares the last quarter of the run with the third quarter. It uses the peak for
+/// disk use. It uses the median for memory, because memory peaks vary by 20 % or so.
 async fn many_cycles(setup: &Setup, cycles: usize, table: &mut Table) -> Result<()> {
     let mut disk = [0.0_f64; 4];
     let mut memory: [Vec<f64>; 4] = Default::default();

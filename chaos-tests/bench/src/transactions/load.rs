@@ -1,5 +1,5 @@
-//! Measures how soon committed records are read, and how a transaction coordinator fails over, on
-//! Kuorum and Kafka alike.
+//! Measures the delay until consumers see committed records, and the failover of a transaction
+//! coordinator. The same measurements run on Kuorum and on Kafka.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -41,8 +41,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut table = Table::default();
     let results = cluster.directory().with_extension("jsonl");
     let mut rates = cells::command(CELLS, &results, port)?;
-    // `peer/comparison.py` sets `acks.durability` on its topics, which would override the cluster's
-    // value, so pass the cluster's value to the script.
+    // Pass the cluster's `acks.durability` to `peer/comparison.py`. The script sets that setting on
+    // each of its topics, so the cluster's own value would otherwise be overridden.
     let durability = match arguments.place.set.contains("acks.durability=page.cache") {
         true => "page.cache",
         false => "flushed",

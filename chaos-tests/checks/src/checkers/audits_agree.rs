@@ -1,5 +1,6 @@
-//! Checks the `read_committed` consumers that read a topic while faults are injected. As far as
-//! such a consumer gets, it must receive the same records as the final read of the topic.
+//! Checks the `read_committed` consumers that read a topic while faults are injected. Up to the
+//! last offset that it has read, each consumer must receive the same records as the read at the end
+//! of the run.
 
 use std::collections::{BTreeMap, HashMap};
 

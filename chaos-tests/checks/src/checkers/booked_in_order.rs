@@ -13,7 +13,9 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    // For each record id, the source that the record came from and its position in that source.
+    // Maps each record id to `(source, position)`. For a record of an input topic, these are its
+    // partition and offset. For a transfer, they are its producer and the index of its `Began`
+    // event.
     let mut sources = HashMap::new();
     for poll in run.polls().filter(|poll| poll.reader == FINAL) {
         sources.insert(poll.id, ((poll.topic, Some(poll.partition)), poll.offset));

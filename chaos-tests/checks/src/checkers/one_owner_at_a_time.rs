@@ -14,8 +14,9 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    // The owners of each partition. Each owner has a list of its overlaps with later owners, which
-    // are allowed only if that owner turns out to have lost its session.
+    // Maps each partition to its current owners. If a partition is assigned while an earlier owner
+    // still holds it, a message is added to the earlier owner's list. The messages count as
+    // violations, unless that owner later reports the partition as lost.
     let mut held = BTreeMap::<_, BTreeMap<&str, Vec<String>>>::new();
     let mut wrong = Vec::new();
     for entry in run.entries {

@@ -51,8 +51,14 @@ fn polled(reader: &str, offset: i64, leader_epoch: i32, id: u64) -> Entry {
     })
 }
 
-/// Builds a history of records with one key: `d1` delivers record 1, `a1` accepts it, `c1` confirms
-/// the acceptance, and `l1` writes its dead letter. `p1` delivers a copy that was prefetched.
+/// Builds a share group's history for records that all have the same key. Each word of `steps` is a
+/// letter and a record id, such as `d1`. The letter says what happens to the record:
+///
+/// - `d`: it is delivered.
+/// - `p`: a prefetched copy is delivered.
+/// - `a`: the worker accepts it.
+/// - `c`: the broker confirms the acceptance.
+/// - `l`: it appears in the dead-letter topic.
 fn shared(steps: &str) -> Vec<Entry> {
     let parse = |word: &str| {
         let (kind, id) = word.split_at(1);
@@ -261,8 +267,12 @@ fn rebalanced(changes: &str) -> Vec<Entry> {
     changes.split(' ').map(parse).collect()
 }
 
-/// Builds a history in which one key receives `writes`, with record ids counting from 1, and the
-/// final read returns the ids in `read`. In `writes`, `?` marks an unknown outcome.
+/// Builds the history of one key in a compacted topic.
+///
+/// - `writes` has one word per write. A word that starts with `delete` is a tombstone. A trailing
+///   `?` means that the write's outcome is unknown. The writes get the record ids 1, 2, 3 and so
+///   on.
+/// - `read` has the record ids that the final read returns.
 fn table(writes: &str, read: &[u64]) -> Vec<Entry> {
     let updates = (1..)
         .zip(writes.split(' '))

@@ -194,7 +194,7 @@ impl Cluster {
         })
     }
 
-    /// Returns the components of the running controllers.
+    /// Returns the `Quorum` and `Active` handles of each running controller.
     pub(crate) fn controllers(&self) -> BTreeMap<ControllerId, (Quorum, Active)> {
         let running = self.machines().iter().filter_map(|&machine| {
             match (machine, &self.node(machine).process) {
@@ -207,7 +207,7 @@ impl Cluster {
         running.collect()
     }
 
-    /// Returns the components of the running brokers.
+    /// Returns the services of each running broker.
     pub(crate) fn brokers(&self) -> Brokers {
         let running = self.machines().iter().filter_map(|&machine| {
             match (machine, &self.node(machine).process) {

@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) sync_time: SyncTime,
     /// How long a host name lookup takes. A change takes effect at the node's next start.
     pub(crate) lookup_time: Duration,
-    /// The clock of the latest process, and how far it has been set ahead.
+    /// The clock of the node's latest process. `clock_skew_ms` is how far that clock is set ahead.
     pub(super) clock: Option<Clock>,
     pub(super) clock_skew_ms: i64,
     /// The object store of the archive. A change takes effect at the node's next start.
@@ -68,8 +68,8 @@ pub(crate) struct Node {
 
 /// The components of a running process, which the test's checks inspect.
 pub(crate) enum Process {
-    /// The reference is weak, because a broker closes its logs only when nothing else refers to
-    /// them.
+    /// A running broker. The reference is weak, because a strong one would keep the broker's logs
+    /// open after the broker has stopped.
     Broker(Weak<BrokerServices>),
     Controller(Quorum, Active, Box<Archive>),
 }
@@ -91,7 +91,7 @@ pub(crate) enum SyncTime {
     /// Every sync takes this long. On a controller, the delay applies only after
     /// [`CONTROLLER_SLOW_AFTER`](super::CONTROLLER_SLOW_AFTER).
     Exactly(Duration),
-    /// A random time for each sync.
+    /// Each sync takes a random time, up to this limit.
     UpTo(Duration),
 }
 

@@ -38,7 +38,8 @@ pub(super) enum Fault {
     File(FileFault),
     /// All nodes lose power, and this one starts first, with its journal's newest frames damaged.
     Journal(Damage),
-    /// All nodes lose power and every unsynced write, and the faulty node starts first.
+    /// All nodes lose power, which discards all their unsynced writes. The faulty node restarts
+    /// first.
     UnsyncedLost,
     /// The whole directory is empty, or an older copy. After a power cut, the node starts first.
     Directory {
@@ -105,9 +106,12 @@ pub(super) enum Variant {
     TwoDirectories,
 }
 
-/// The variants other than `Plain`. Each entry has a variant, the prefix of its case names, and
-/// name patterns. The patterns select the cases to run in that variant: one for each kind of fault
-/// and node role.
+/// The variants other than `Plain`. Each entry has three fields:
+///
+/// 1. The variant.
+/// 2. The prefix that the variant adds to a case's name.
+/// 3. Patterns for the names of the cases that also run in this variant. They select one case for
+///    each kind of fault and node role.
 const VARIANTS: [(Variant, &str, &[&str]); 3] = [
     (
         Variant::Busy,

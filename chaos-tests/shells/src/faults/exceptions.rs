@@ -46,9 +46,9 @@ const NOT_REPAIRED: &[&str] = &[
 /// The fault has no effect on the cluster, so it need not be named.
 const HARMLESS: &[&str] = &["link/to-leader/standby*", "link/to-follower*/standby*"];
 
-/// The cases in which the health report stops naming the faulty node. A new active controller does
-/// not know about the fault, and the rolling restart in a `busy` case changes the active
-/// controller.
+/// The cases in which the health report may stop naming the faulty node. A `busy` case includes a
+/// rolling restart, which makes another controller active. That controller does not know about the
+/// fault.
 const FORGOTTEN: &[&str] = &["busy/link/large-packets/*"];
 
 /// What the operator does for a node that does not recover by itself.

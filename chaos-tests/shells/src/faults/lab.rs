@@ -168,9 +168,10 @@ impl Lab {
                 }
                 let files = self.files(machine)?;
                 for (kind, paths) in files.kinds() {
-                    // A `.deleted` segment file never changes, so it has no older version to
-                    // restore. Ignore any earlier file with the same name. That file held a
-                    // different segment, which may not exist when the case runs.
+                    // `earlier` supplies older versions of a file, for the fault that restores one.
+                    // A `.deleted` segment file never changes, so it has no older version. An
+                    // earlier file with the same name held a different segment, which may not exist
+                    // when the case runs.
                     let earlier = match kind.ends_with(".deleted") {
                         true => &[][..],
                         false => &earlier,

@@ -15,8 +15,8 @@ use super::workload::TRANSFERS;
 use crate::cluster::{BROKERS, Machine, eventually};
 
 const DELETED: &str = "deleted-during-the-fault";
-/// With their original settings, the test topics would remove records after this time. It is long
-/// enough for the operator to change those settings first, in every fault case.
+/// The time after which the test topics would remove records under their original settings. In
+/// every fault case, the operator must be able to change those settings within this time.
 const DUE_AFTER: Duration = Duration::from_secs(40);
 
 pub(super) struct Meanwhile {

@@ -48,9 +48,11 @@ pub(super) async fn older_than_purge(lab: &Lab, victim: Machine) -> Result<()> {
     workload.read_back().await
 }
 
-/// Restores the machines from disk snapshots that were taken at different times. Two machines start
-/// first on older snapshots, and so reuse Raft terms and leader epochs. The third machine runs
-/// `victim` and a controller. It starts last, on a snapshot taken several elections later.
+/// Restarts the nodes from disk snapshots that were taken at different times.
+///
+/// Two brokers and two controllers start first, on older snapshots. They therefore reuse Raft terms
+/// and leader epochs that were already used once. `victim` and controller 3 start last, on disks
+/// that are several elections newer.
 pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<()> {
     let (operator, cluster, controller) = (&lab.operator, &lab.cluster, Machine::Controller(3));
     lab.workload.stop().await?;
@@ -87,8 +89,8 @@ pub(super) async fn of_different_moments(lab: &Lab, victim: Machine) -> Result<(
         lab.replace_disk(controller).await?;
     }
     operator.wait_until_in_sync().await?;
-    // Restart the broker, which has saved a copy of the records that it truncated. The copy must
-    // survive the restart, although the log now has different records with the same offsets and
+    // The broker has saved a copy of the records that it truncated. Restart the broker to test that
+    // it keeps this copy, even though its log now has other records with the same offsets and
     // leader epochs.
     cluster.stop(victim).await?;
     cluster.start(&[victim]);

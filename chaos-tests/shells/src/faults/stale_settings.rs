@@ -1,5 +1,5 @@
-//! A broker misses a change of topic settings, and later becomes the leader. The broker must not
-//! remove records that the old settings would remove but the new settings keep.
+//! A broker misses a change of topic settings, and later becomes the leader. The new settings keep
+//! all records, so the broker must not remove any records under the old settings.
 
 use std::time::Duration;
 

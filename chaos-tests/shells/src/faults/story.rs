@@ -611,9 +611,9 @@ impl Story<'_> {
         self.lab.operator.wait_until_in_sync().await
     }
 
-    /// Deletes a stray log, which is a log that no replica uses any more. When a replica moves off
-    /// a failed disk and back to the same broker, it lands on the other disk, and its original log
-    /// stays behind as a stray.
+    /// Deletes the stray (no longer used) log that a `TwoDirectories` case can leave behind. In
+    /// such a case, a replica moves off a failed disk and later returns to the same broker. The
+    /// broker puts the replica on its other disk, so the original log remains as a stray.
     fn delete_moved_stray(&self) -> Result<()> {
         let (data, stray) = (
             self.cluster.data(self.victim),

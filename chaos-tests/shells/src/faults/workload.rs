@@ -337,8 +337,9 @@ impl Workload {
                     "{topic} stops at {position:?} of {end}"
                 );
                 for record in consumer.poll(POLL).await? {
-                    // Ignore a key's records that precede its tombstone, because a replica that was
-                    // offline may become leader before it has compacted them away.
+                    // This record is a tombstone, so forget the earlier records of its key. Reading
+                    // them was not an error: a replica that was offline may become leader before it
+                    // has compacted them away.
                     let Some(value) = record.value else {
                         for (_, read) in reads.extract_if(.., |(key, _)| *key == record.key) {
                             tracing::info!("a tombstone follows {read:?}");

@@ -10,13 +10,14 @@ use crate::history::{History, Tally};
 use crate::ledger::Ledger;
 use crate::plan::{Kind, Plan};
 
-/// Instructions for the clients and the stand-in brokers.
+/// The test driver's instructions for the clients and the stand-in brokers. A stand-in broker talks
+/// to the controllers like a real broker, but has no partitions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Orders {
     /// Whether the clients and stand-in brokers send requests continuously.
     pub(super) busy: bool,
-    /// The number of the current probe. When it increases, each client and stand-in broker sends
-    /// one more request, and retries it until it succeeds.
+    /// A counter that the test driver increments to request a probe. Each client and stand-in
+    /// broker then sends one more request, and retries it until it succeeds.
     pub(super) probe: u64,
 }
 

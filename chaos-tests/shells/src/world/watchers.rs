@@ -26,7 +26,8 @@ async fn watch_log(shared: Arc<Shared>, id: ControllerId, published: Arc<Publish
     loop {
         applied.mark_unchanged();
         match published.next(next, usize::MAX) {
-            // Another controller has already recorded the entries that the snapshot covers.
+            // This controller loaded a snapshot. Skip the entries that the snapshot covers, because
+            // they were recorded when another controller applied them.
             Next::Image(_, end) => {
                 shared.history.lock().tally.snapshots += 1;
                 next = end;

@@ -1,6 +1,6 @@
-//! Checks that a leader acknowledges no `acks=1` write after it has been replaced by a planned
-//! change or a session expiry. A leader is exempt if it has given up waiting for a heartbeat
-//! response from the controllers.
+//! Checks that a replaced leader acknowledges no more `acks=1` writes. The check applies if the
+//! leader change was planned, or if the old leader's session expired. It does not apply to a leader
+//! that has given up waiting for a heartbeat response from the controllers.
 
 use std::collections::BTreeMap;
 

@@ -171,8 +171,9 @@ pub enum Event {
         broker: BrokerId,
         leader_epoch: LeaderEpoch,
         last: Offset,
-        /// Whether the broker relies on a session with the controllers. This is true once a
-        /// controller has answered a heartbeat, until the broker gives up waiting for a response.
+        /// Whether the broker believes that it has a session with the controllers. This becomes
+        /// true when a controller answers a heartbeat. It becomes false when the broker gives up
+        /// waiting for a response.
         has_session: bool,
     },
     /// A broker's leadership in `leader_epoch` was ended by a planned change or by the expiry of

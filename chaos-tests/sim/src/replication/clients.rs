@@ -74,9 +74,9 @@ impl Clients {
         for partition in 0..plan.topic_of_partitions().count() {
             for place in 0..plan.producers {
                 let acks = if place == 2 { Acks::Leader } else { Acks::All };
-                // When the balancer runs, give `acks=1` producers no producer id. This exercises
-                // the saving of truncated records after a clean election or a reassignment, which
-                // applies only to batches without a producer id.
+                // In runs with the balancer, `acks=1` producers are not idempotent. After a clean
+                // election or a reassignment, a broker saves the removed records only if they have
+                // no producer id. These producers exercise that code.
                 let is_plain = acks == Acks::Leader && plan.balancer.is_some();
                 let idempotence = (place % 2 == 0 && !is_plain).then_some(Idempotence {
                     producer_id: ProducerId(all.len() as i64),

@@ -534,8 +534,8 @@ impl Controller {
         }
     }
 
-    /// Whether a preferred election or an automatic return to the preferred leader has yet to be
-    /// decided.
+    /// Returns whether the controller is still waiting to move leadership to a preferred leader.
+    /// The move may be a requested election or an automatic one.
     pub(super) fn has_pending_elections(&mut self) -> bool {
         self.active.is_some() && (!self.elections.is_empty() || self.soft.holds_mut().has_returns())
     }

@@ -89,8 +89,8 @@ impl World {
     pub(super) fn damage(&mut self, victim: BrokerId) {
         let number = self.random.below(self.partitions.len());
         let faults = self.plan.faults;
-        // Disk faults count as power cuts here, because a broker whose only disk fails also loses
-        // power.
+        // `is_recent` allows damage above the checkpoint, and requires a run without power cuts.
+        // Disk faults count as power cuts, because a broker whose only disk fails also loses power.
         let is_recent = faults.power_cut + faults.power_cut_everywhere + faults.disk == 0;
         if !is_recent {
             // After a power cut, damage above the checkpoint looks like a torn write.

@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// Makes the leader's disk hang, and in half of the runs also the disks of all followers but
+    /// Makes the leader's disk hang. In half of the runs, the followers' disks hang too, except for
     /// one. A replica with a working disk must become the leader. Replicas with hung disks may stay
     /// in the ISR only if `min.insync.replicas` requires them.
     fn probe_some_disks_hung(&mut self) {

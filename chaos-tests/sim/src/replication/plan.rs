@@ -24,8 +24,8 @@ pub struct Plan {
     pub session_timeout: Duration,
     /// `leader.election.replica.wait.ms`.
     pub replica_wait: Duration,
-    /// The number of producers per partition. The first, third, fifth and so on are idempotent. The
-    /// third uses `acks=1`, and is not idempotent if the balancer runs.
+    /// The number of producers per partition. Every other producer is idempotent, starting with the
+    /// first. The third producer uses `acks=1`, and is not idempotent in runs with the balancer.
     pub producers: usize,
     /// The percentage of acknowledgements after which a producer takes a long pause.
     pub rests: usize,
@@ -292,8 +292,8 @@ impl Plan {
             ..plan.faults
         };
         if seed.is_multiple_of(3) {
-            // Turn off the faults that cut the power. Bits can then be flipped above the checkpoint
-            // too, where recovery after a power cut would mistake the damage for a torn write.
+            // Turn off the faults that cut the power, so that bits can also be flipped above the
+            // checkpoint. After a power cut, recovery would mistake such damage for a torn write.
             (plan.faults.power_cut, plan.faults.power_cut_everywhere) = (0, 0);
             plan.faults.disk = 0;
         }

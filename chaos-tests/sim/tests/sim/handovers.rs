@@ -51,7 +51,8 @@ fn with_backlog(followers: &[i32]) -> ScriptedRun {
 }
 
 fn end(mut story: ScriptedRun) {
-    // A broker that is shutting down must exit before it can be started again.
+    // `heal` starts the stopped brokers again. First give any broker that is still shutting down
+    // the time to exit.
     story.wait(SECOND * 2);
     story.heal();
     if let Err(what) = story.end() {

@@ -603,7 +603,7 @@ fn a_leader_whose_records_reach_no_follower_hands_over() {
     told(story);
 }
 
-/// Every broker drops the records that it sends to its followers, so changing the leader does not
+/// The network drops all records from any leader to its followers, so changing the leader does not
 /// help. The ISR must shrink to one replica and stay that way, so that writes are refused at once.
 #[test]
 fn a_fault_that_no_leader_avoids_causes_one_handover_and_no_flapping() {

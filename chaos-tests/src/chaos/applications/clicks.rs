@@ -34,8 +34,8 @@ pub struct Clicks {
     excused: Excused,
 }
 
-/// The periods, on the history's clock, in which an acknowledged `acks=1` record is allowed to be
-/// lost.
+/// The periods in which acknowledged `acks=1` records may be lost without failing the test. The
+/// times are milliseconds since the start of the run.
 #[derive(Debug, Default)]
 pub(super) struct Excused(Vec<Range<f64>>);
 
@@ -69,8 +69,8 @@ impl Clicks {
         lab.write(burst).end().await
     }
 
-    /// Allows the loss of the records that were acknowledged during `period`, on the history's
-    /// clock.
+    /// Allows the loss of the records that were acknowledged during `period`, which is given in
+    /// milliseconds since the start of the run.
     pub fn excuse(&mut self, period: Range<f64>) {
         self.excused.0.push(period);
     }

@@ -94,8 +94,8 @@ pub(super) struct Recorder {
     history: History,
     /// The wall-clock time at which the history began.
     wall: f64,
-    /// The open transaction, as the id of its transfer and a fallback outcome. The fallback is
-    /// recorded if the client never confirms a commit or an abort.
+    /// The open transaction, as `(transfer id, outcome)`. The outcome is recorded only if the
+    /// client never confirms a commit or an abort.
     transfer: Option<(u64, Outcome)>,
     pub successes: HashMap<String, u64>,
     pub stopped: HashSet<String>,

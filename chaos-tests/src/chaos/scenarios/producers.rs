@@ -91,8 +91,8 @@ pub(super) const LATE_FIRST_BATCH: Scenario = Scenario {
     guards: "a producer's first batch is not overtaken",
     without: "the later batches are stored, and the first ones fail",
     fails_without: &[Mutation::NewLeaderReportsGaps],
-    // Keep the default timeouts, because the frozen leader must be fenced before the client's
-    // requests time out.
+    // Keep the default broker session timeout instead of the long one of `LATE_RETRIES`. The frozen
+    // leader must be fenced before the client's requests time out.
     set: "",
     run: |lab| Box::pin(late_first_batch(lab)),
     ..LATE_RETRIES
@@ -154,9 +154,9 @@ async fn behind_a_refused_batch(lab: &Lab) -> Result<()> {
     lab.faults.cut(1, CLIENTS_HOST)?;
     write(&mut producer, AUDIT, 1).await?;
     lab.faults.start(Broker(2))?;
-    // Do not query controller 1, because its host is cut off from the clients and the query would
-    // have to time out. The test has no time for that: the producer sends a Metadata request every
-    // second, and soon reaches its limit of five requests in flight.
+    // Skip controller 1. Its host is cut off from the clients, so a query would hang until it timed
+    // out. Meanwhile the producer would keep sending one Metadata request per second, and would
+    // reach its limit of five requests in flight before the next write.
     let reachable = Admin::new(lab.admin.controllers().split_off(1))?;
     let is_back = async || Ok(reachable.partition(AUDIT, 0).await?.isr.len() == 2);
     lab.until("broker 2 is in sync", is_back).await?;
@@ -169,8 +169,8 @@ async fn behind_a_refused_batch(lab: &Lab) -> Result<()> {
 }
 
 async fn behind_a_dropped_batch(lab: &Lab) -> Result<()> {
-    // The old leader, broker 4, must still reach the active controller. So choose another host to
-    // cut off from broker 4.
+    // Broker 4 is the first leader, and will be cut off from one other host. It must still reach
+    // the active controller, so `cut_off` is a host other than the active controller's.
     let reachable = lab.admin.active_controller().await?;
     let cut_off = reachable % 3 + 1;
     let replicas = [4, reachable, cut_off];
@@ -299,8 +299,8 @@ async fn routine_operations(lab: &Lab) -> Result<()> {
 
 /// Begins a transaction, and sends a debit to partition 0 and a credit to partition 1.
 ///
-/// The checkers expect the amounts within each partition to balance, so both amounts are zero. The
-/// checkers still verify the number of records.
+/// The checkers expect the amounts within each partition to sum to zero. This transfer spans two
+/// partitions, so it uses the amount zero. The checkers still verify the number of records.
 async fn begin_transfer(producer: &mut ScriptedProducer, id: u64) -> Result<()> {
     producer.run("begin").await?;
     for (partition, account) in [(1, "credited"), (0, "debited")] {

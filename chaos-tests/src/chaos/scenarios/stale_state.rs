@@ -1,5 +1,6 @@
-//! Faults after which the newest librdkafka acts on stale state: cached leaders, brokers and
-//! coordinators, or an earlier assignment. The applications in `stale_state.py` give the verdicts.
+//! Scenarios in which a fault leaves the newest librdkafka with stale state. That state is a cached
+//! leader, broker or coordinator, or an earlier assignment. The applications in `stale_state.py`
+//! decide whether each scenario passes.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -121,8 +122,8 @@ async fn group_coordinator_dies(lab: &Lab) -> Result<()> {
     move_offsets(lab, &[id]).await?;
     lab.faults.kill(Process::Broker(id))?;
     producers.step("they send their offsets").await?;
-    // Wait until the producers' first disconnections are over. Those disconnections make the
-    // producers look up the group coordinator too early, while it is still down.
+    // The brokers disconnect the waiting producers, to make them look up the group coordinator
+    // again. Let that first attempt happen now, while the coordinator is still down.
     sleep(EARLY_WAKING).await;
     lab.step("a transaction coordinator dies while they wait");
     let other = Process::Broker(id % 3 + 1);

@@ -151,7 +151,8 @@ pub(super) struct Schedule {
     kinds: Vec<FaultKind>,
     unused_faults: Vec<FaultKind>,
     unused_operations: Vec<Operation>,
-    /// The random source for rounds of overload, which are not counted in `rounds`.
+    /// A separate random source for the overload rounds. The field `rounds` does not count those
+    /// rounds.
     overload_rng: StdRng,
     rounds_until_overload: u64,
     unused_under_overload: Vec<Operation>,
@@ -166,8 +167,8 @@ impl Schedule {
             unused_faults: Vec::new(),
             unused_operations: Vec::new(),
             overload_rng: StdRng::seed_from_u64(!seed),
-            // The offset makes seed 1 run `OVERLOAD_AFTER` ordinary rounds before its first
-            // overload, and makes seed 2 begin with an overload.
+            // The seed decides when the first overload round comes. With seed 1, it follows
+            // `OVERLOAD_AFTER` ordinary rounds. With seed 2, it is the very first round.
             rounds_until_overload: seed.wrapping_add(OVERLOAD_AFTER - 1) % (OVERLOAD_AFTER + 1),
             unused_under_overload: Vec::new(),
         }
@@ -208,8 +209,9 @@ impl Schedule {
         let rng = &mut self.overload_rng;
         let operation = draw(&mut self.unused_under_overload, &Operation::ALL, rng);
         let seconds = match operation {
-            // Use the shortest burst before a rolling restart, because a stopping broker waits for
-            // lagging followers only until `controlled.shutdown.timeout.ms`.
+            // Use the shortest burst before a rolling restart. A stopping broker waits at most
+            // `controlled.shutdown.timeout.ms` for its followers, and they must catch up in that
+            // time.
             Operation::Roll => *BURST_SECONDS.start(),
             _ => rng.random_range(BURST_SECONDS),
         };

@@ -1,4 +1,5 @@
-//! The crisis: the logs end at 100, 100 and 80, and the two complete replicas die.
+//! The steps of the "crisis" scenario. Brokers 1 and 2 have 100 records, and broker 3 has only 80.
+//! Then brokers 1 and 2 die.
 
 use std::ops::Range;
 
@@ -53,11 +54,11 @@ pub async fn write_without_broker_3(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// With only broker 3 running, waits until it leads [`UNCLEAN`] and [`CLEAN`] is offline. Then
-/// writes 10 records to [`UNCLEAN`], and returns their offsets.
+/// Waits until broker 3 leads the topic [`UNCLEAN`], and the topic [`CLEAN`] is offline. Then
+/// writes 10 records to [`UNCLEAN`], and returns their offsets. Only broker 3 may be running.
 ///
 /// # Errors
-/// Unless [`UNCLEAN`] continues at offset 80 while [`CLEAN`] stays offline.
+/// If the new records do not start at offset 80, or [`CLEAN`] gets a leader.
 pub async fn continue_on_broker_3(lab: &Lab) -> Result<Range<u64>> {
     wait_until_broker_3_leads(lab, UNCLEAN).await?;
     wait_until_offline(lab, CLEAN).await?;
@@ -67,10 +68,10 @@ pub async fn continue_on_broker_3(lab: &Lab) -> Result<Range<u64>> {
     Ok(offsets)
 }
 
-/// With all brokers running again, writes 10 records to [`CLEAN`], and returns their offsets.
+/// Waits until all brokers are back, writes 10 records to [`CLEAN`], and returns their offsets.
 ///
 /// # Errors
-/// Unless the topic continues at offset 100.
+/// If the new records do not start at offset 100.
 pub async fn continue_after_recovery(lab: &Lab) -> Result<Range<u64>> {
     lab.whole().await?;
     append(lab, "later", CLEAN, 100..110, 100).await

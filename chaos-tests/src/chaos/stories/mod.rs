@@ -1,8 +1,8 @@
-//! The steps that the unclean-election scenarios share with `harness tour`.
+//! The steps that the unclean-election scenarios share with the `harness tour` demonstration.
 //!
-//! In both stories broker 3 falls behind, and then brokers 1 and 2 fail. The steps here write, wait
-//! and check. The caller injects the faults between them, because the scenarios cut links and power
-//! while the tour only kills processes.
+//! In both `crisis` and `outage`, broker 3 falls behind, and then brokers 1 and 2 fail. The steps
+//! here only write, wait and check. The caller injects the faults between the steps, because the
+//! faults differ: the scenarios cut links and power, while the tour only kills processes.
 
 pub mod crisis;
 pub mod outage;

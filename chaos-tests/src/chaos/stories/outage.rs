@@ -1,5 +1,6 @@
-//! The outage: 150,000 transfers reach all brokers, 50,000 more reach only brokers 1 and 2, and
-//! their rack fails. The lab's scale divides both numbers.
+//! The steps of the "outage" scenario. First 150,000 transfers reach all brokers, and 50,000 more
+//! reach only brokers 1 and 2. Then the rack of brokers 1 and 2 fails. Both counts are divided by
+//! `Lab::scale`.
 
 use std::ops::Range;
 
@@ -30,7 +31,8 @@ pub const SUFFIX: u64 = 850_000;
 /// The id of the first transfer after the rack has failed.
 const AFTER: u64 = 900_000;
 
-/// How many transfers reach all brokers, and how many more reach only brokers 1 and 2.
+/// Returns two counts: the transfers that reach all brokers, and the further transfers that reach
+/// only brokers 1 and 2.
 #[must_use]
 pub fn figures(lab: &Lab) -> (u64, u64) {
     (150_000 / lab.scale, 50_000 / lab.scale)
@@ -85,7 +87,8 @@ pub async fn buffer(lab: &Lab, topic: &str, count: u64) -> Result<Writing> {
     Ok(writing)
 }
 
-/// With the rack running again, waits for the transfers of [`buffer`] and returns their offsets.
+/// Waits until the transfers that [`buffer`] sent are acknowledged, and returns their offsets. The
+/// caller must first restart the failed rack.
 ///
 /// # Errors
 /// If the buffered transfers do not directly follow the last transfer from before the outage.

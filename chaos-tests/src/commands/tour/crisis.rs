@@ -1,4 +1,5 @@
-//! `crisis`: the only live replica is out of sync, under both election policies.
+//! The tour's `crisis` demonstration: the only live replica is out of sync. It shows the result
+//! with and without unclean elections.
 
 use anyhow::Result;
 use kuorum_chaos_tests::chaos::lab::Lab;
@@ -94,8 +95,8 @@ pub async fn show_leaders(lab: &Lab, clean: &str, unclean: &str) -> Result<()> {
     )
 }
 
-/// Prints what each broker has at three offsets: the last one that all brokers shared, and the
-/// first and last ones that broker 3 missed.
+/// Prints each broker's record at three offsets. Offset 79 is the last one that all brokers shared.
+/// Offsets 80 and 99 are the first and last ones that broker 3 missed.
 fn show_divergence(lab: &Lab, expected: [[&str; 4]; 3]) -> Result<()> {
     let rows = logs::side_by_side(lab, UNCLEAN, [79, 80, 99], |entry| entry.content.clone())?;
     let header = ["offset", "broker 1", "broker 2", "broker 3"];

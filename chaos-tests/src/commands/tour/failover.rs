@@ -88,7 +88,8 @@ async fn slow_follower(lab: &Lab) -> Result<()> {
         "removed broker 3 from the ISR, after replica.lag.time.max.ms ({} s in this cluster).",
         REPLICA_LAG.as_secs()
     ));
-    // An idempotent producer might ask the paused broker for its producer id, and get no answer.
+    // Turn off idempotence. An idempotent producer might ask the paused broker for its producer id,
+    // and get no answer.
     let config = ProducerConfig::new(&address(lab, 2)?)?
         .with("enable.idempotence", "false")?
         .with("acks", "all")?;
@@ -99,7 +100,8 @@ async fn slow_follower(lab: &Lab) -> Result<()> {
     let offset = producer.send(record).await?.await?.offset;
     let waited = began.elapsed();
     result(&format!("acknowledged: offset {offset}"));
-    // The lag counts from the follower's last fetch, which began shortly before the pause.
+    // The leader measures the lag from the follower's last fetch, which began before the pause. The
+    // write can therefore wait less than `REPLICA_LAG`, so require only half of it.
     ensure!(
         waited >= REPLICA_LAG / 2,
         "the write waited only {waited:?}"
@@ -196,7 +198,8 @@ fn sorted_isr(partition: &Partition) -> Vec<i32> {
     isr
 }
 
-/// Prints the three logs. `expected` has each broker's transfer ids with their leader epochs.
+/// Prints and checks the three brokers' logs. `expected` has one list per broker, with a
+/// `(transfer id, leader epoch)` pair for each offset.
 fn show_logs(lab: &Lab, expected: [&[(u64, i32)]; 3]) -> Result<()> {
     let rows = logs::side_by_side(lab, TOPIC, 0..6, |entry| {
         format!("{}, epoch {}", entry.content, entry.leader_epoch)

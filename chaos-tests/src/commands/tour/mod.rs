@@ -1,8 +1,8 @@
-//! `make tour`: seven stories on a cluster of their own, as `docs/tour.md` shows them.
+//! `make tour`: runs the seven demonstrations ("stories") of `docs/tour.md` on a new local cluster.
 //!
-//! Every story prints what the cluster answered, and fails if the answer is wrong. A successful
-//! tour leaves its cluster running for the user to explore. A failed or interrupted tour deletes
-//! the cluster.
+//! Every story prints the cluster's responses, and fails if a response is wrong. A successful tour
+//! leaves its cluster running for the user to explore. A failed or interrupted tour deletes the
+//! cluster.
 
 mod crisis;
 mod failover;
@@ -34,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::output::{line, shell_word, step};
 
-/// The limit for one story, in case it hangs in a call that has no deadline of its own.
+/// The time limit for one demonstration, in case it hangs in a call that has no deadline.
 const STORY_TIMEOUT: Duration = Duration::from_secs(300);
 
 static STORIES: [Story; 7] = [
@@ -49,28 +49,28 @@ static STORIES: [Story; 7] = [
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
-/// One story. It creates its own topics, and ends with all processes running.
+/// One demonstration of the tour. It creates its own topics, and ends with all processes running.
 struct Story {
     name: &'static str,
     title: &'static str,
-    /// Shell commands and comments, which the tour prints at its end for the user to try. `{make}`
-    /// stands for the make variables of the tour's cluster, and `{data}` for broker 1's log
-    /// directory.
+    /// Shell commands, with comments, that the tour prints at its end for the user to try. The
+    /// placeholder `{make}` is replaced by the make variables that select the tour's cluster. The
+    /// placeholder `{data}` is replaced by broker 1's log directory.
     by_hand: &'static [&'static str],
     run: for<'a> fn(&'a Lab) -> Running<'a>,
 }
 
-/// Tells stories on a cluster of its own, and leaves that cluster running.
+/// Runs the tour's demonstrations on a new local cluster, and leaves that cluster running.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The stories to tell; all of them if left out.
+    /// The demonstrations to run. By default, all of them run.
     #[arg(
         value_name = "STORY",
         value_delimiter = ',',
         value_parser = PossibleValuesParser::new(STORIES.iter().map(|story| story.name)),
     )]
     stories: Vec<String>,
-    /// Divides the numbers of transfers in the outage.
+    /// Divides the record counts of the `outage` demonstration by this number.
     #[arg(
         long,
         env = "SCALE",
@@ -94,8 +94,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let result = runtime.block_on(async {
-        // The handlers must exist before the first process starts, so that no signal can end the
-        // tour without the cleanup.
+        // Install the signal handlers before the first process starts. Otherwise a signal could end
+        // the tour and leave the cluster's processes running.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let mut hangup = signal(SignalKind::hangup())?;
@@ -110,7 +110,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         }
         bail!("interrupted; the tour's cluster is deleted")
     });
-    // After a failure, clients may still be retrying against the deleted cluster.
+    // Do not wait for the remaining tasks. After a failure, clients may still be retrying against
+    // the deleted cluster.
     runtime.shutdown_background();
     result
 }

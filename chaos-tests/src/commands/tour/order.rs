@@ -1,4 +1,5 @@
-//! `order`: what keeps a key's records in order, from the producer to the database.
+//! The tour's `order` demonstration. It shows how a key's records stay in order on their way from
+//! the producer to a database.
 
 use std::sync::Arc;
 
@@ -118,7 +119,8 @@ async fn pause_and_retry(brokers: &Brokers) -> Result<()> {
 
 async fn blocking_retry(brokers: &Brokers) -> Result<()> {
     step("Repeat the moves in one partition, with a blocking retry. Now user_20 waits too.");
-    // A second worker could store Jl. C before Jl. A has failed for the first time.
+    // Use one worker. A second worker could store user_20's address ("Jl. C") before the first
+    // record ("Jl. A") has failed and blocked the partition.
     let builder = OrderedProcessor::builder()
         .workers(1)
         .on_failure(FailurePolicy::StopAndRetry);
@@ -127,9 +129,11 @@ async fn blocking_retry(brokers: &Brokers) -> Result<()> {
     checked_table(["database", "stored so far"], &rows, &expected)
 }
 
-/// Writes the three moves to a new topic and processes them. The database recovers once Jl. A has
-/// been retried and `unblocked` other moves are stored. Returns a row for the database's contents
-/// before the recovery, and a row for its contents at the end.
+/// Writes three address changes to a new topic, and processes them into a database that fails at
+/// first. The database recovers once the first address ("Jl. A") has been retried and `unblocked`
+/// other addresses are stored.
+///
+/// Returns two table rows: the database's contents before the recovery, and at the end.
 async fn retry_moves(
     brokers: &Brokers,
     topic: &str,
@@ -190,7 +194,7 @@ async fn dead_letters(brokers: &Brokers) -> Result<()> {
     )
 }
 
-/// Creates the records' topic, writes them one by one, and reads the topic back.
+/// Creates the topic of the given records, writes the records one by one, and reads them back.
 async fn write_and_read(
     brokers: &Brokers,
     partitions: i32,

@@ -1,8 +1,9 @@
-//! `outage`: a rack fails while the only other broker is 50,000 transfers behind.
+//! The tour's `outage` demonstration: a rack with two brokers fails while the third broker is
+//! 50,000 transfers behind.
 //!
-//! The test of `docs/tour.md` runs this story at a smaller scale. It divides each number on the
-//! page that has a thousands separator by that scale. So print a separator only in numbers that
-//! shrink with the scale.
+//! The test of `docs/tour.md` runs this demonstration at a smaller scale. To compare the output
+//! with the page, the test scales down every number that has a thousands separator. So print a
+//! separator only in numbers that depend on the scale.
 
 use std::collections::HashSet;
 
@@ -135,7 +136,8 @@ async fn fill_buffer(lab: &Lab) -> Result<(Producer, Vec<Delivery>)> {
         match producer.send(payment(PAYMENTS)).await {
             Ok(delivery) => deliveries.push(delivery),
             Err(ProduceError::BufferFull(blocked)) => break blocked,
-            // `max.block.ms` also limits the wait for metadata, which a busy machine can exceed.
+            // On a busy machine, `max.block.ms` can expire while the producer is still waiting for
+            // metadata. Just try again.
             Err(ProduceError::NoMetadata { .. }) => {}
             Err(error) => bail!("the buffer should fill up, but `send` failed: {error}"),
         }
@@ -174,8 +176,8 @@ async fn deliver_payments(lab: &Lab, deliveries: Vec<Delivery>) -> Result<()> {
     Ok(())
 }
 
-/// Reads each topic, and prints how its transfers compare with the acknowledged ones. `expected`
-/// has each topic with its numbers of acknowledged and of lost transfers.
+/// Reads each topic, and prints how many transfers were acknowledged, read, lost and duplicated.
+/// Each entry of `expected` is `(topic, acknowledged count, lost count)`.
 async fn show_counts(lab: &Lab, expected: &[(&str, u64, u64)]) -> Result<()> {
     let row = |topic: &str, counts: [u64; 4]| {
         let [acknowledged, read, lost, duplicated] = counts.map(number);

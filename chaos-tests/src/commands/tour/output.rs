@@ -1,4 +1,4 @@
-//! Prints the stories' steps and results.
+//! Prints the steps and results of the tour's demonstrations.
 
 use std::fmt::{Debug, Display};
 use std::io::{self, Write};
@@ -18,7 +18,7 @@ pub fn line(text: &str) {
     }
 }
 
-/// Says what the story does next.
+/// Prints a description of the demonstration's next step.
 pub fn step(text: &str) {
     line(&format!("\n{text}"));
 }

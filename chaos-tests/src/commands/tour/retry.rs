@@ -25,7 +25,7 @@ pub const STORY: Story = Story {
 async fn run(lab: &Lab) -> Result<()> {
     let brokers = Brokers(lab.bootstrap().servers);
     lost_acknowledgement(&brokers).await?;
-    // `send_with_refused_batch` needs a current-thread runtime.
+    // `refused_batch` calls `send_with_refused_batch`, which needs a current-thread runtime.
     tokio::task::spawn_blocking(move || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build()?;

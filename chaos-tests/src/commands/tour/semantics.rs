@@ -1,4 +1,5 @@
-//! `semantics`: one crash under each delivery guarantee, and deduplication by event id.
+//! The tour's `semantics` demonstration. It shows the effect of a crash under at-most-once,
+//! at-least-once and exactly-once delivery. It also shows deduplication by event id.
 
 use std::collections::BTreeSet;
 use std::io;

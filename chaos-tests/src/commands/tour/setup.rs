@@ -12,15 +12,17 @@ use kuorum_chaos_tests::cluster::LocalCluster;
 /// The file that marks a directory as created by a tour. A running tour holds a lock on it.
 const MARKER: &str = "tour.lock";
 
-/// The cluster's `replica.lag.time.max.ms`. It is a third of the default, so that `failover` waits
-/// less for its slow follower, and it must stay well below the session timeout.
+/// The cluster's `replica.lag.time.max.ms`. It is a third of the default, so that the `failover`
+/// demonstration waits less for its slow follower. It must stay well below the session timeout, so
+/// that the follower leaves the ISR before it is fenced.
 pub const REPLICA_LAG: Duration = Duration::from_secs(10);
 
 const SETTINGS: [&str; 4] = [
     // The timeout is long, so that a busy machine does not cause an election. A killed broker is
     // still fenced at once, because its address refuses connections.
     "broker.session.timeout.ms=30000",
-    // The stories name the leaders, so leadership must not return to a restarted broker by itself.
+    // The demonstrations expect specific brokers to lead. So keep the controller from moving
+    // leadership back to a restarted broker.
     "leader.return.delay.ms=3600000",
     // Fewer internal partitions make the restarts quicker.
     "offsets.topic.num.partitions=3",
@@ -78,8 +80,8 @@ fn delete_previous(cluster: &LocalCluster) -> Result<()> {
         return Ok(());
     }
     let _lock = lock(folder)?;
-    // If `port_base` is missing, the previous tour started no process, and `cluster.sh clean` would
-    // refuse the directory.
+    // Run `cluster.sh clean` only if the file `port_base` exists. Without that file, the previous
+    // tour started no process, and the script would refuse the directory.
     if folder.join("port_base").exists() {
         cluster.clean()?;
     }

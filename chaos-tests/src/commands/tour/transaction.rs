@@ -1,5 +1,5 @@
-//! `transaction`: markers in the log, the two isolation levels, a fenced producer, and an atomic
-//! write to two topics.
+//! The tour's `transaction` demonstration. It shows transaction markers in the log, the two
+//! isolation levels, a fenced producer, and an atomic write to two topics.
 
 use anyhow::{Error, Result, bail, ensure};
 use kuorum_chaos_tests::chaos::lab::Lab;
@@ -131,15 +131,16 @@ async fn transfer_and_read(brokers: &Brokers) -> support::Result<Vec<[String; 3]
     Ok(rows)
 }
 
-/// Prints how far each isolation level may read and what it receives. `uncommitted` and `committed`
-/// each hold the offset limit and the values that are expected for that level.
+/// Prints how far each isolation level may read, and which values it receives. `uncommitted` and
+/// `committed` are the expectations for the two levels, each as `(offset limit, values)`.
 async fn show_readers(
     lab: &Lab,
     brokers: &Brokers,
     uncommitted: (i64, &str),
     committed: (i64, &str),
 ) -> Result<()> {
-    // The coordinator answers a commit before it has written the marker.
+    // The coordinator answers a commit before it has written the transaction marker, so wait until
+    // the offsets have reached the expected values.
     let partition = lab
         .partition_until(TOPIC, "the readable offsets have moved", |partition| {
             partition.high_watermark == Some(uncommitted.0)

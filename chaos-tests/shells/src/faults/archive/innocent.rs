@@ -17,13 +17,13 @@ use crate::faults::workload::MAX_PAUSE;
 
 const LIVE: &str = "live";
 const RECORD_BYTES: usize = 3_000;
-/// The number of records in a restored topic. `FREE_BYTES` is enough for one such topic, and most
-/// of a second topic.
+/// The number of records in each restored topic. With `FREE_BYTES` of free space, one such topic
+/// fits on a disk, but a second one does not quite fit.
 const RESTORED_RECORDS: usize = 20;
 const FREE_BYTES: u64 = 110_000;
-/// The number of records written to a topic that is not being restored. They fit on the disk if
-/// only one restored topic is downloaded. They do not fit if several downloads run until space is
-/// low.
+/// The number of records written to a topic that is not being restored. These records fit on the
+/// disk next to one restored topic. They do not fit if the broker keeps downloading further topics
+/// until the disk is nearly full.
 const LIVE_RECORDS: usize = 8;
 /// Long enough for several attempts to download each restored topic's older records.
 const REFILL_TIME: Duration = Duration::from_secs(10);

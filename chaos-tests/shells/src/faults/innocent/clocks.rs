@@ -82,8 +82,8 @@ impl Story<'_> {
 
     async fn jump(&self, clocks: Clocks) -> Result<()> {
         let (lab, leader) = (self.lab, Machine::Broker(LEADER));
-        // Stop the workload first. A clock jump does expire transactions and transactional ids, so
-        // the workload's transactional application would fail.
+        // Stop the workload first. The clock jump will expire its transactions and transactional
+        // ids. That is expected, but it would make the workload's transactional application fail.
         lab.workload.stop().await?;
         let (active, standby) = (lab.machine(Role::Active)?, lab.machine(Role::Standby)?);
         let machines = match clocks {

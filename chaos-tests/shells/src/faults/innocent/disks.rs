@@ -26,7 +26,7 @@ const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const EXPIRING: &str = "expiring";
 const YOUNG: &str = "young";
 
-/// Which replicas of a partition cannot be read.
+/// Selects the replicas of a partition whose reads fail.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Copies {
     /// The partition's only replica.
@@ -72,8 +72,8 @@ impl Story<'_> {
         let (operator, workload) = (self.operator, &self.lab.workload);
         operator.create_topic(EXPIRING, &json!({})).await?;
         operator.make_leader(Machine::Broker(LEADER)).await?;
-        // Write enough records to close some segments. Retention can then delete those segments
-        // without opening a new file.
+        // Write enough records to roll a few segments. The brokers are about to run out of file
+        // descriptors, and retention can delete a closed segment without opening a new file.
         for _ in 0..20 {
             workload.write(EXPIRING).await?;
         }
@@ -104,7 +104,8 @@ impl Story<'_> {
                 write.outcome = Outcome::Unknown;
             }
         }
-        // A retention check that is under way may still apply the old setting.
+        // A retention check that is already running may still apply the old `retention.bytes`. Wait
+        // for it to finish before writing a record that must be kept.
         sleep(SHORTAGE).await;
         workload.write(EXPIRING).await
     }
@@ -144,8 +145,9 @@ impl Story<'_> {
     pub(super) async fn volume_missing(&self) -> Result<()> {
         let broker = Machine::Broker(LEADER);
         self.leave_one_replica().await?;
-        // The new topic needs a partition on this broker. The broker already leads every existing
-        // partition, so it gets a new partition only after the other two brokers have caught up.
+        // The new topic must get a partition on `broker`. New partitions go to the brokers that
+        // lead the fewest, and `broker` leads all existing ones. So create enough partitions for
+        // the other two brokers to reach the same count, plus one more for each broker.
         let partitions = 2 * self.cluster.active()?.1.partitions().count() + BROKERS.len();
         // Create the topic, and stop the broker before it has told the controller which directories
         // hold the new replicas.
@@ -181,7 +183,8 @@ impl Story<'_> {
             }
         })
         .await?;
-        // The later checks expect three replicas of every topic.
+        // The later checks expect three replicas of every topic. So delete the single-replica topic
+        // `YOUNG`, and put `TRANSFERS` back on all brokers.
         self.operator.delete_topic(YOUNG).await?;
         self.lab.workload.read_back().await?;
         self.operator.reassign(TRANSFERS, &BROKERS).await

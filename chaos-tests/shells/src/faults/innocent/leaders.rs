@@ -110,8 +110,8 @@ impl Story<'_> {
             Change::Return => {
                 self.tell_leader("drain").await?;
                 eventually(SETTLE, async || self.check_has_left(LEADER)).await?;
-                // Undrain the broker now, so that `leader.return.delay.ms` ends just after the
-                // burst of writes below.
+                // Undraining starts the `leader.return.delay.ms` timer. Undrain now, so that the
+                // timer expires just after the burst of writes below.
                 self.tell_leader("undrain").await?;
             }
             _ => {}
@@ -166,7 +166,8 @@ impl Story<'_> {
         self.cluster.firewall.set(block(&brokers, &brokers));
         sleep(OUTAGE).await;
         self.cluster.firewall.set(Vec::new());
-        // Wait, because the controller still considers the links down for some more seconds.
+        // The controller considers the links down for a few more seconds. Wait until it has noticed
+        // their recovery.
         sleep(OUTAGE).await;
         Ok(())
     }

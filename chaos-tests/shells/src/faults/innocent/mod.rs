@@ -1,5 +1,5 @@
-//! Cases in which the symptom of a fault has a harmless cause, or appears on all nodes. The actions
-//! that the cluster takes on such symptoms are listed in docs/internals/faults.md.
+//! Test cases that look like a fault of one node, but have a harmless cause or affect all nodes
+//! equally. docs/internals/faults.md lists how the cluster reacts to each symptom.
 //!
 //! In every case, producers write without a break until the cluster has recovered.
 
@@ -66,7 +66,7 @@ enum Cause {
     ClocksAndSalvage,
 }
 
-/// The guarantee that a case checks, in addition to the checks that all cases run.
+/// The guarantee that a test case verifies, in addition to the checks that all cases share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Promise {
     /// Every partition keeps its leader, and every acknowledged record is read.
@@ -178,8 +178,8 @@ impl Innocent {
             lab.operator.wait_until_in_sync().await
         };
         let recovered = recovered.await;
-        // Check for leader changes before returning the error in `recovered`. A leader change is
-        // the likely cause of most other failures.
+        // If `recovered` is an error, an unexpected leader change is its most likely cause. So
+        // check for leader changes first, and report them instead of that error.
         if self.promise == LeadersStay {
             story.check_leaders_stayed(began).await?;
         }
@@ -199,8 +199,8 @@ impl Innocent {
         story.traffic.stop().await?;
         lab.workload.read_back().await?;
         if matches!(self.cause, Pause(Followers::OutOfSync)) {
-            // Delete the topics, because the final comparison of the replicas fails on any unclean
-            // election.
+            // This case causes unclean elections on purpose. The final comparison of the replicas
+            // rejects any partition that has had one, so delete the topics first.
             for topic in traffic::TOPICS {
                 lab.operator.delete_topic(topic).await?;
             }
