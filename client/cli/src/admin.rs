@@ -36,8 +36,8 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Admin {
     addresses: Vec<String>,
     http: Http,
-    /// The deadline for retries. It is unset until a request begins, so that neither a prompt nor a
-    /// long job counts against the timeout.
+    /// The deadline for retries. It is set only when a request begins, so time spent at a prompt or
+    /// waiting for a long job does not count against the timeout.
     deadline: Mutex<Option<Instant>>,
     timeout: Duration,
 }

@@ -119,8 +119,8 @@ fn in_markdown(text: &str) -> Vec<Example> {
     examples
 }
 
-/// Finds the `kuorum` commands in Rust string literals. A named format argument stands for one
-/// value, and `{}` stands for any further options.
+/// Finds the `kuorum` commands in Rust string literals. A named format argument such as `{id}` is
+/// replaced by `1`. An unnamed `{}` is removed, because it stands for optional further options.
 fn in_rust(source: &str) -> Vec<Example> {
     let continuation = Regex::new(r"\\\n *").unwrap();
     let command = Regex::new(r#"(?:["`]|: )kuorum ([^"`\n]*)"#).unwrap();

@@ -86,8 +86,8 @@ impl KafkaAdmin {
             ..MetadataRequest::default()
         };
         let too_few = |response: &MetadataResponse| {
-            // While all brokers are fenced, the Metadata response lists them but names no
-            // controller.
+            // While all brokers are fenced, the Metadata response still lists them, but its
+            // `controller_id` is negative. Count no broker as up in that case.
             let found = match response.controller_id {
                 ..0 => 0,
                 _ => response.brokers.len(),

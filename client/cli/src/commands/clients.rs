@@ -72,8 +72,9 @@ impl Clients {
 async fn selected(admin: &Admin, query: &ClientQuery) -> Result<ConnectedClients, Failure> {
     let path = with_query("/clients", query)?;
     match admin.get(&path).await {
-        // An older controller rejects the filter parameters, so filter here instead. `--refused`
-        // cannot be handled this way, because such a controller reports no refusals.
+        // An older controller rejects the filter parameters, so apply the filters in this process
+        // instead. That does not work for `--refused`, because an older controller reports no
+        // refusals.
         Err(failure)
             if matches!(failure.exit, Exit::Refused) && path.contains('?') && !query.refused =>
         {

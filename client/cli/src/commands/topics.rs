@@ -205,7 +205,8 @@ impl Backend {
                 let path = format!("/topics/{}", percent_encoded(name));
                 if require_point {
                     match admin.delete(&format!("{path}?require_point=true")).await {
-                        // Older controllers do not know the parameter `require_point`.
+                        // Older controllers reject the parameter `require_point`, so retry without
+                        // it.
                         Err(failure) if failure.message.starts_with("INVALID_QUERY") => {}
                         result => return result,
                     }

@@ -113,8 +113,8 @@ pub(super) async fn verify(store: &Store, wanted: Option<&str>) -> Result<Archiv
     let url = store.url().unwrap_or_default();
     let locations = store.locations(prefix, &backup.image).await;
     for (source, location) in locations.map_err(failure)? {
-        // Do not register the restore point's own store as a source. Sources hold objects inherited
-        // from an earlier cluster, and are read with different settings.
+        // Register only the stores of earlier clusters, from which this restore point inherits
+        // objects. Skip the point's own store, because a source is read with different settings.
         if source != *prefix && location != url {
             store.add_source(&source, &location);
         }

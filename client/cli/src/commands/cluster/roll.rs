@@ -118,8 +118,9 @@ impl Roll {
         self.execute(&before).await?;
         let not_back = |node: &StopCheck| not_back(&before, node);
         self.wait_while(global, id, not_back).await?;
-        // Wait for logins. Clients reconnect only when the restarted broker leads partitions again,
-        // and until then nothing shows whether they can log in.
+        // Wait until clients have logged in to the restarted broker, which shows that logins still
+        // work. This takes a while, because clients reconnect only once the broker leads partitions
+        // again.
         let deadline =
             Instant::now() + FIRST_LOGIN_WAIT.min(Duration::from_secs(self.wait.into()) / 2);
         let no_login = |node: &StopCheck| {

@@ -1,7 +1,7 @@
 //! Reads the plan file of `kuorum reassignments run --file`.
 //!
-//! Invariant: nothing that a file asks for is silently ignored. An unknown field is reported by
-//! name.
+//! Invariant: every request in the file is either carried out or reported. An unknown field is
+//! reported by name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
