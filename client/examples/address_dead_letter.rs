@@ -1,5 +1,7 @@
-//! A user moves to street A ("Jl. A") and then to street B. Storing A fails, so it becomes a dead
-//! letter. Replaying it overwrites B, unless B was dead-lettered too and is replayed after A.
+//! A user changes their address to street A ("Jl. A") and then to street B. Storing address A
+//! fails, so its record goes to a dead-letter topic. Replaying that record later overwrites the
+//! newer address B. To prevent this, B's record must go to the dead-letter topic too, and be
+//! replayed after A's.
 //!
 //! Needs a cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example
 //! address_dead_letter`

@@ -1,6 +1,6 @@
-//! A user is renamed to Budi and then to Joko. An unordered worker pool ends with Budi, and commits
-//! before the records are processed. An `OrderedProcessor` then handles the same two records
-//! correctly.
+//! A user is renamed to Budi and then to Joko. An unordered worker pool makes two mistakes: it
+//! stores the older name last, and it commits offsets before the records are processed. An
+//! `OrderedProcessor` then handles the same two records correctly.
 //!
 //! Needs no broker: `cargo run -p kuorum-client --example budi_and_joko`
 //!
@@ -27,7 +27,8 @@ fn show(consumer: &str, outcome: &Outcome) {
     println!("{consumer} commits offset {offset} after {writes} writes; the user is called {name}");
 }
 
-// With a single thread, no task of the pool runs before the commit.
+// Use a single thread, so that the worker pool's tasks cannot start before the example commits its
+// offset. The commit is then premature in every run.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
     let outcome = in_thread_pool(log()).await?;

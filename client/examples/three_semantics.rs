@@ -1,5 +1,6 @@
-//! The same two failures under each of the three semantics. A proxy loses the acknowledgement of
-//! one reading, and the consumer crashes between that reading's work and its commit.
+//! Runs one pipeline with at-most-once, at-least-once and exactly-once delivery. Each run suffers
+//! the same two failures. A proxy drops the acknowledgement of one record, and the consumer crashes
+//! between processing that record and committing its offset.
 //!
 //! Needs a cluster in `KUORUM_BOOTSTRAP`: `cargo run -p kuorum-client --example three_semantics`
 //!

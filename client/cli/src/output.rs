@@ -27,8 +27,9 @@ pub(crate) enum Output {
     Json,
 }
 
-/// Whether a terminal or log viewer would interpret the character: a control character, a mark that
-/// changes the direction of text, or a line or paragraph separator.
+/// Returns whether `letter` is a character that a terminal or log viewer would act on instead of
+/// displaying. These are control characters, marks that change the direction of text, and line or
+/// paragraph separators.
 pub(crate) fn is_unprintable(letter: char) -> bool {
     letter.is_control()
         || matches!(

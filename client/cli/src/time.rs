@@ -51,7 +51,8 @@ pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     })
 }
 
-/// Parses seconds since 1970 with a decimal point.
+/// Parses a Unix timestamp in seconds that has a fraction, such as `1700000000.25`. Returns the
+/// timestamp in milliseconds.
 fn with_fraction(text: &str) -> Option<i64> {
     let (seconds, fraction) = text.split_once('.')?;
     let seconds: i64 = seconds

@@ -1,4 +1,5 @@
-//! A user moves to Jl. A and then to Jl. B, and the database fails to store the first move.
+//! A user changes their address to the street "Jl. A" and then to "Jl. B". The database fails to
+//! store the first change.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,8 @@ use super::{Brokers, Result, lock, text};
 
 pub const STREETS: [&str; 2] = ["Jl. A", "Jl. B"];
 
-/// Fails every write of Jl. A until [`Database::recover`] is called.
+/// A fake database. It fails every write of the address "Jl. A" until [`Database::recover`] is
+/// called.
 #[derive(Debug, Default)]
 pub struct Database {
     has_recovered: AtomicBool,
@@ -54,8 +56,9 @@ pub struct Replay {
     pub address: String,
 }
 
-/// Writes both moves to a new topic, dead-letters the first, and replays the dead letters. With
-/// `in_order`, later records with the same key also go to the dead-letter topic.
+/// Writes both address changes to a new topic and processes them. The first change fails and goes
+/// to a dead-letter topic, which is then replayed. If `in_order` is set, later records with the
+/// same key also go to the dead-letter topic.
 pub async fn dead_letter_and_replay(
     brokers: &Brokers,
     topic: &str,

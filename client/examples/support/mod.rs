@@ -38,7 +38,8 @@ pub fn text(record: &ConsumerRecord) -> String {
     String::from_utf8_lossy(value).trim().to_owned()
 }
 
-/// How many records a processor has finished. Assumes that every partition begins at offset 0.
+/// Returns the number of records that a processor has finished. The count is a sum of offsets, so
+/// it is correct only if every partition begins at offset 0.
 pub fn processed(handle: &ProcessorHandle) -> i64 {
     let partitions = handle.status().into_values();
     partitions.filter_map(|status| status.frontier).sum()

@@ -21,8 +21,8 @@ pub struct Outcome {
     pub writes: Vec<String>,
 }
 
-/// The write of offset 0 lasts until `finish_first` is notified. With a fixed delay instead, a busy
-/// machine could change the order of the writes.
+/// A fake database whose write of the record at offset 0 blocks until `finish_first` is notified. A
+/// fixed delay would be unreliable, because a busy machine could change the order of the writes.
 #[derive(Debug, Default)]
 struct Database {
     writes: Mutex<Vec<String>>,

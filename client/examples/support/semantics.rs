@@ -1,5 +1,6 @@
-//! A pipeline that suffers two failures. A proxy loses the acknowledgement of one reading, and the
-//! consumer crashes between that reading's work and its commit.
+//! A pipeline that copies records, called readings, from one topic to another. Two failures hit the
+//! same reading. First, a proxy drops the broker's acknowledgement. Later, the consumer crashes
+//! between processing the reading and committing its offset.
 
 use kuorum_client::{
     CommitPoint, ConsumerConfig, DeliverySemantics, GroupConsumer, Producer, ProducerConfig,
@@ -16,7 +17,8 @@ pub const ALL: [(&str, DeliverySemantics); 3] = [
 ];
 
 const READINGS: [&str; 3] = ["reading-0", "reading-1", "reading-2"];
-/// The reading at which both failures happen.
+/// The record ("reading") that both failures hit: its acknowledgement is lost, and the consumer
+/// crashes while handling it.
 pub const UNLUCKY: &str = READINGS[1];
 
 #[derive(Debug)]
@@ -83,7 +85,8 @@ pub async fn run(
 }
 
 impl Pipeline {
-    /// Writes the readings to the input topic, and returns how many of the writes are in doubt.
+    /// Writes the readings to the input topic. Returns the number of writes for which the producer
+    /// never learned whether they were stored.
     async fn write(&self, proxy: &Proxy) -> Result<usize> {
         let records = READINGS.into_iter().map(|reading| {
             if reading == UNLUCKY {

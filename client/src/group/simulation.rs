@@ -80,9 +80,9 @@ fn every_mutation_is_caught() {
         (Mutation::IgnoresCommitErrors, all, CommitsLast),
         (Mutation::UsesNewestGeneration, &all[..2], ZombiesFenced),
     ];
-    // Make the simulated coordinator trust the owned partitions that each member reports, as
-    // Kafka's coordinator does. Kuorum's coordinator tolerates some wrong reports, so it would hide
-    // the client bugs that cause them.
+    // Each group member reports which partitions it owns. Kafka's coordinator trusts those reports,
+    // whereas Kuorum's coordinator tolerates some wrong ones. That tolerance would hide client bugs
+    // from this test, so make the simulated coordinator behave like Kafka's.
     let as_kafka = Some(kuorum_mutations::Mutation::StaleReportsRevoke);
     let mut missed = Vec::new();
     for (mutation, protocols, property) in rows {

@@ -207,7 +207,8 @@ mod tests {
     use super::*;
     use crate::kafka_tools::connection::native;
 
-    /// Returns the operations that `--add` would grant on each resource.
+    /// Parses `line` as the options of `kafka-acls --add`. Returns the operations that the command
+    /// would grant, written as `resource=operation,operation` for each resource.
     fn added(line: &str) -> Result<String, Failure> {
         let selection: Selection = native(line.split(' ').map(str::to_owned).collect())?;
         let rules = selection
