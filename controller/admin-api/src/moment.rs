@@ -31,7 +31,7 @@ pub const fn milliseconds(since_1970: i64) -> i64 {
 /// The start of the year 2000, in epoch milliseconds. An earlier time is treated as a mistake: the
 /// user probably typed a duration, or a date without dashes.
 const EARLIEST: i64 = 946_684_800_000;
-/// How far ahead of the clock a time may be, in milliseconds: 366 days.
+/// The maximum distance that a time may lie in the future: 366 days, in milliseconds.
 pub const MAX_AHEAD: i64 = 366 * 86_400_000;
 
 /// Converts a Unix timestamp like [`milliseconds`], but rejects an implausible time. Use this where

@@ -25,8 +25,8 @@ pub enum Severity {
     Info,
 }
 
-/// Where the fault behind a finding lies, and so what must be changed: the cluster or a client
-/// application.
+/// Says whether the cluster or a client application is at fault for a finding, and therefore which
+/// of the two must be fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Cluster,
@@ -47,8 +47,8 @@ pub struct Definition {
     /// the dedicated alert is pending or firing, the general health alert stays silent for this
     /// code.
     pub alert: Option<&'static str>,
-    /// The health codes that can cause this code. A finding with this code is reported as a
-    /// consequence only if every node that it names is also named by one of the causes.
+    /// The health codes that can cause this code. The health report marks a finding as a
+    /// consequence of such causes only if the causes cover every node that the finding is about.
     pub causes: &'static [HealthCode],
 }
 

@@ -40,9 +40,10 @@ pub(crate) fn returned(
     if !request.directories.contains(&directory) {
         return None;
     }
-    // Confirm that the directory really was missing from the broker's previous registration. While
-    // the partition was waiting, a controller of an older release may have overwritten the awaited
-    // directory's id with the id of the broker's new directory.
+    // Confirm that `directory` really was missing from the broker's previous registration. A
+    // controller of an older release may have replaced the missing directory's id with the id of
+    // the broker's new directory. `directory` would then be that new directory, which lacks the
+    // partition's records.
     let was_absent = known.is_some_and(|known| !known.directories.contains(&directory));
     let change =
         |cause| PartitionChange::of(topic_id, index, partition.partition_epoch.next(), cause);

@@ -310,12 +310,13 @@ fn replaced(
     Ok(wanted)
 }
 
-/// Returns the cluster defaults that survive an AlterConfigs request although the request omits
-/// them. These are the settings that Kafka cannot set dynamically. A tool written for Kafka does
-/// not know that it must repeat them in the request.
+/// Returns the cluster defaults to keep although an AlterConfigs request omits them. AlterConfigs
+/// normally removes every omitted default. But tools written for Kafka always omit the settings
+/// that Kafka cannot set dynamically, so those settings are kept.
 ///
-/// Returns an error if the request names only such settings and would remove other defaults. Kafka
-/// always refuses such a request, so the sender does not expect it to remove anything.
+/// Fails if the request would remove some default, and sets only settings that Kafka cannot set
+/// dynamically. Kafka would refuse that request, so its sender does not expect anything to be
+/// removed.
 fn kept_defaults(image: &MetadataImage, values: &[(String, Option<String>)]) -> Wanted {
     let keys = values.iter().filter_map(|(name, _)| cluster_key(name));
     let named: Vec<&str> = keys.map(|key| key.name).collect();

@@ -222,8 +222,8 @@ pub(super) fn may_take_over(
 ) -> bool {
     awaited_leader(image, soft, key, partition).is_none_or(|leader| {
         // The leader's report of caught-up followers must normally be for the current leader epoch.
-        // Accept an older epoch if the leader's metadata is lagging, because it may never learn the
-        // current epoch. The partition then stays unavailable until that leader is replaced.
+        // Accept an older epoch if the leader is slow to apply the metadata. Such a leader may
+        // never learn the current epoch, and waiting for it would keep the partition unavailable.
         let named = soft.holds.successors(leader, key).filter(|named| {
             named.leader_epoch == partition.leader_epoch || soft.impairments().lags_metadata(leader)
         });
@@ -529,9 +529,9 @@ pub fn candidacy(
     }
 }
 
-/// Returns a replica's eligibility for leadership. Unlike [`candidacy`], this assumes that the
-/// replica's log is complete, and ignores whether the replica once lost its leadership because it
-/// could not commit records.
+/// Returns a replica's eligibility for leadership. It differs from [`candidacy`] in two ways:
+/// - It assumes that the replica's log is complete.
+/// - It does not penalize a replica that once lost its leadership for failing to commit records.
 pub(super) fn rank(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -120,8 +120,9 @@ pub(super) fn review(image: &MetadataImage, soft: &mut Heartbeats, key: Key) {
     let is_available = |replica: &BrokerId| {
         election::replica_eligibility(image, partition, *replica, of_broker).is_electable()
     };
-    // A leader that is shutting down must delay `acks=1` writes even if no available follower is in
-    // the ISR yet. Without the delay, such a follower could not catch up and take over.
+    // A leader that is shutting down must delay `acks=1` writes as long as any replica is
+    // available, even one outside the ISR. The delay lets that replica catch up, so that it can
+    // take over.
     let is_required = match of_broker(leader) {
         Eligibility::Leaving => partition.replicas.iter().any(is_available),
         _ => without_waiting(soft, |soft| {

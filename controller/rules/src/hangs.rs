@@ -54,9 +54,9 @@ impl Hangs {
         broker: BrokerId,
         directory: DirectoryId,
     ) -> Option<HangVerdict> {
-        // Take the directory offline if any broker runs an older release. As a leader, such a
-        // broker would keep waiting for a hung follower for as long as the follower's directory is
-        // online.
+        // If any broker runs an older release, take the hung directory offline. A leader of an
+        // older release keeps waiting for a follower with a hung disk until the follower's
+        // directory goes offline.
         let is_older =
             |(id, statuses): (&BrokerId, &Statuses)| statuses.is_empty() && image.is_active(*id);
         if self.statuses.iter().any(is_older) {

@@ -19,9 +19,9 @@ use kuorum_protocol::{BrokerId, ControllerEpoch, LeaderEpoch, Monotonic, Partiti
 
 use super::unverified::Key;
 
-/// How long an election waits for the intended new leader to catch up. After this time, a preferred
-/// election is postponed. Any other election picks a different replica, if one is equally suitable
-/// and has caught up.
+/// The maximum time that an election waits for the intended new leader to catch up. When the time
+/// is up, a preferred election is postponed. Other kinds of election switch to an equally suitable
+/// replica that has caught up, if there is one.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(1);
 /// How long a leader's report of caught-up followers stays valid. The time counts from when the
 /// controller asked the leader to delay `acks=1` writes.
@@ -181,8 +181,8 @@ impl Holds {
         self.leaders.get(&broker)?.successors.get(&key)
     }
 
-    /// Whether, at its latest heartbeat, `broker` had been delaying the partition's `acks=1` writes
-    /// for at least [`ELECTION_WAIT`].
+    /// Returns whether `broker` has been asked to delay the partition's `acks=1` writes for at
+    /// least [`ELECTION_WAIT`]. The time is measured up to the broker's latest heartbeat.
     pub(super) fn is_overdue(&self, broker: BrokerId, key: Key) -> bool {
         self.leaders.get(&broker).is_some_and(|leader| {
             let since = leader.held.get(&key);
@@ -255,7 +255,7 @@ impl Holds {
         &mut self.leaders.entry(broker).or_default().returns
     }
 
-    /// Whether an automatic preferred election has yet to succeed.
+    /// Returns whether any automatic preferred election is still pending.
     pub fn has_returns(&self) -> bool {
         (self.leaders.values()).any(|leader| !leader.returns.is_empty())
     }

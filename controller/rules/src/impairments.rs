@@ -1,5 +1,6 @@
-//! Which replicas of running brokers are damaged, full, hung or unreachable. Such an *impaired*
-//! replica hands over its leadership, and leads only as a last resort.
+//! Tracks the *impaired* replicas: those whose broker is running, but which are damaged,
+//! unreachable, or on a full or hung disk. An impaired replica gives up its leadership, and is
+//! elected only as a last resort.
 //!
 //! Invariant: nothing here is persisted. Every heartbeat repeats the broker's whole condition, so a
 //! newly active controller learns the conditions again.
@@ -17,8 +18,9 @@ use super::hangs::Hangs;
 use super::links::Links;
 use super::stalls::Stalls;
 
-/// A disk is slow if its syncs take at least this long, and `SLOW_FACTOR` times as long as those
-/// of the other brokers. Load slows all replicas' disks, whereas a fault slows one.
+/// A disk counts as slow if its syncs take at least this long, and also take `SLOW_FACTOR` times as
+/// long as the other brokers' syncs. The comparison tells a faulty disk from heavy load, which
+/// slows the disks of all brokers alike.
 pub const SLOW_SYNC_MS: u64 = 100;
 const SLOW_FACTOR: u64 = 5;
 /// The threshold when no other broker has synced recently.
@@ -188,9 +190,10 @@ impl Impairments {
             || others.peek().is_some() && others.all(|id| down.contains(&(*id, replica)))
     }
 
-    /// Whether something other than a faulty `leader` explains why `follower` receives none of the
-    /// partition's records. There are two such explanations: other partitions saturate the link
-    /// between the two brokers, or the follower's own disk is hung.
+    /// Returns whether there is a known reason, other than a faulty `leader`, why `follower`
+    /// receives none of the partition's records. Two reasons count:
+    /// - Other partitions saturate the network link between the two brokers.
+    /// - The follower's own disk is hung.
     pub(super) fn explains_stall(
         &self,
         partition: &PartitionImage,

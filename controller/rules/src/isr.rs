@@ -117,12 +117,13 @@ fn decide(
 }
 
 /// Replaces a stalled leader instead of letting it shrink the ISR. A leader is stalled if no
-/// follower receives its records.
+/// follower receives its records. When all followers are affected at once, the leader is probably
+/// at fault, for example because its network link drops large packets.
 ///
-/// Returns the election if `proposal` would leave the stalled leader alone in an ISR that is below
-/// `min.insync.replicas`, and a follower could lead instead. The leader is the likely culprit, for
-/// example because its link drops large packets. Returns `None` if a problem of a follower explains
-/// the stall.
+/// Returns the change that elects a follower, but only if all of the following hold:
+/// - `proposal` would leave the leader as the only ISR member, below `min.insync.replicas`.
+/// - No follower has a problem of its own that explains the stall.
+/// - Some follower is able to lead.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
 fn hand_over(
     image: &MetadataImage,

@@ -41,9 +41,9 @@ impl Links {
     /// Processes the `unreachable` brokers that `sender` reports in a heartbeat. Returns whether
     /// the state of a link, or the set of brokers at fault, has changed.
     ///
-    /// `is_saturated` returns true for a broker if a follower's fetches from it use the link's full
-    /// bandwidth. Probes then queue behind the fetched records and may time out, which does not
-    /// count as a fault of that broker.
+    /// `is_saturated` says whether replication is using a broker's full network bandwidth. Probes
+    /// of such a broker queue behind the replicated records and may time out, so the broker is not
+    /// blamed for them.
     pub(super) fn heard(
         &mut self,
         sender: BrokerId,

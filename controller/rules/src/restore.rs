@@ -450,7 +450,8 @@ impl ArchivedTopic {
 
 impl ArchivedPartition {
     /// Returns the metadata records that make a leader load this partition from the archive. If
-    /// `tiered`, the leader does not download the chunks at first.
+    /// `tiered` is set, the partition's older records stay in the archive at first, instead of
+    /// being downloaded.
     pub(super) fn records(
         &self,
         topic_id: TopicId,

@@ -1,9 +1,10 @@
 //! Remembers leader stalls. In a stall, no running follower receives the leader's records, and the
 //! controller replaces the leader.
 //!
-//! Invariant: after one stall, the controller replaces the partition's leader for another stall
-//! only if the high watermark has advanced in between. So if a fault affects every leader, the ISR
-//! shrinks, and the leadership does not move around forever. Nothing here is persisted.
+//! Invariant: the controller replaces a partition's stalled leader a second time only if the high
+//! watermark has advanced since the first time. Otherwise it lets the ISR shrink. This rule keeps
+//! the leadership from moving around forever when a fault affects every leader. Nothing here is
+//! persisted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +14,10 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Offset};
 
 use super::unverified::Key;
 
-/// How long the controller avoids electing a broker that it replaced as leader because no follower
-/// received its records. The only way to learn whether the fault is gone is to let the broker lead
-/// again. Such an attempt can stop writes for `replica.lag.time.max.ms`, so it should be rare.
+/// After replacing a leader whose records reached no follower, the controller avoids electing that
+/// broker again for this long. The period is long, because electing the broker is risky: if the
+/// fault is still there, writes can stop for `replica.lag.time.max.ms`. There is no other way to
+/// test whether the fault is gone.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 

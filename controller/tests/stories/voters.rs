@@ -83,9 +83,9 @@ async fn one_grows_to_five_and_a_voter_that_slept_follows_a_leader_it_never_knew
     cluster.create_topic("later", 1, 1).await;
     cluster.start_one(3).await;
     caught_up(&cluster).await;
-    // Commit one more entry, so that the quorum status is up to date. The status comes from
-    // openraft's metrics, which can lag behind the metadata image. But openraft always publishes
-    // the metrics before it handles the next entry.
+    // The assertion below reads the quorum status, which comes from openraft's metrics. Those
+    // metrics can lag behind the metadata image, but openraft always updates them before it handles
+    // the next log entry. So commit one more entry to bring the status up to date.
     cluster.create_topic("latest", 1, 1).await;
     caught_up(&cluster).await;
     let woken = cluster.running[&3].quorum();

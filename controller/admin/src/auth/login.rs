@@ -172,8 +172,9 @@ fn read_forwarded(headers: &HeaderMap) -> Option<(Principal, IpAddr)> {
 pub(crate) fn users(
     admin: &Admin,
 ) -> impl Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync + use<> {
-    // The order of these two reads matters. `remote` becomes `None` once the metadata log has been
-    // replayed, and only an image that is read after that point is up to date.
+    // Read `remote` before `image`. `remote` becomes `None` once the metadata log has been
+    // replayed. In the opposite order, the replay could finish between the two reads, and the
+    // lookup would fall back to an image from before the replay.
     let remote = remote_users::current(admin);
     let image = admin.quorum.image();
     move |user: &str, mechanism: ScramMechanism| match &remote {

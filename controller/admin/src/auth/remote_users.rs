@@ -67,11 +67,12 @@ pub(crate) fn current(admin: &Admin) -> Option<Arc<[UserCredential]>> {
     }
 }
 
-/// Whether this controller knows the cluster's users, from its own metadata or from another
+/// Returns whether this controller knows the cluster's users, from its own metadata or from another
 /// controller.
 ///
-/// Call this before checking a password, not after. The password check is slow, so the metadata may
-/// arrive during it, and a later call would wrongly report that the check knew the users.
+/// Call this before checking a password. The password check is slow, and the metadata may arrive
+/// while it runs. A call after the check could then return `true`, although the check ran without
+/// the list of users.
 pub(crate) fn are_known(admin: &Admin) -> bool {
     admin.quorum.has_replayed() || current(admin).is_some()
 }

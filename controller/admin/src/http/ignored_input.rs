@@ -34,8 +34,9 @@ pub(crate) async fn reject(
     Ok(next.run(Request::from_parts(head, body.into())).await)
 }
 
-/// Whether the request body asks for a dry run. For a body that is not valid JSON, mentioning the
-/// dry-run option is enough, because shells often strip the JSON's quotes.
+/// Returns whether the request body asks for a dry run. A body that is not valid JSON counts as
+/// asking if it contains the text `dry_run`. Such bodies are common, because shells often strip the
+/// quotes from JSON.
 fn asks_for_dry_run(body: &str) -> bool {
     match serde_json::from_str::<Value>(body) {
         Ok(fields) => !matches!(fields["dry_run"], Value::Null | Value::Bool(false)),
@@ -49,8 +50,9 @@ fn ignored(request: &Request) -> Option<ApiError> {
         request.uri().path(),
         request.uri().query().unwrap_or_default(),
     );
-    // A request to delete a topic has no body, so its only option, `require_point`, is a query
-    // parameter. The handler validates that request's parameters itself.
+    // Requests other than GET and HEAD may not have query parameters, with one exception. A request
+    // to delete a topic has no body, so it passes `require_point` in the query. The deletion's
+    // handler validates that query.
     let is_topic_deletion = *request.method() == Method::DELETE
         && query.starts_with("require_point=")
         && (path.rsplit_once('/')).is_some_and(|(parent, _)| parent.ends_with("/topics"));

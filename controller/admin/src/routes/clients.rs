@@ -106,8 +106,8 @@ fn totals<'a>(clients: impl Iterator<Item = &'a ClientReport<ClientUsage>>) -> V
     totals
 }
 
-/// Returns the sort key that puts first the clients that are still being refused, then the clients
-/// that were refused recently, then the throttled clients.
+/// Returns the key for sorting the list of clients. Clients that are still being refused come
+/// first. Next come the clients that were refused recently, and then the throttled clients.
 fn rank(usage: &ClientUsage) -> (bool, bool, bool, u64) {
     (
         usage.is_refused() && usage.per_minute.failed_requests > 0,

@@ -65,9 +65,9 @@ impl Active {
             .await?;
         let mut reply = decided.response;
         if let Some(hold) = &mut reply.hold {
-            // Replace the predicted metadata offset with the real one. When the heartbeat was
-            // handled, the offsets of pending log entries could only be predicted; by now those
-            // entries are all applied.
+            // The reply needs a metadata offset that covers every earlier decision. While the
+            // heartbeat was being handled, some of those decisions were not applied yet, so the
+            // offset was only a prediction. They are all applied now, so use the real offset.
             hold.metadata_offset = self.inner.quorum.image().offset();
         }
         Ok(reply)

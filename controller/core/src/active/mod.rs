@@ -65,9 +65,9 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 /// SCRAM users to write, activation is retried until every voter has reported that it supports
 /// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
-/// The capacity of the broadcast channel that asks brokers for an immediate heartbeat. A receiver
-/// that lags by more than this misses messages. It then asks its broker for a heartbeat anyway, in
-/// case one of the missed messages was for that broker.
+/// The capacity of the broadcast channel that requests immediate heartbeats from brokers. Each
+/// broker's session stream has one receiver. A receiver that falls further behind loses messages,
+/// and cannot tell whether they were for its broker. It then requests a heartbeat to be safe.
 const MAX_PROMPTS: usize = 256;
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's

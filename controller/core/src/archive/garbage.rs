@@ -93,9 +93,10 @@ impl Archive {
         };
         let result: Result<u64, Problem> = steps.await;
         problems.extend(result.clone().err());
-        // After the archive has moved, `moved_from` stays set until a pass has checked every object
-        // at the new location. Also clear it if this pass ended early because a manifest is lost.
-        // That is safe, because the loss is recorded as damage, and damage triggers further passes.
+        // `moved_from` is set when the archive moves, and forces garbage collection passes until
+        // one pass has checked every object at the new location. A lost manifest ends a pass early,
+        // but clear `moved_from` in that case too. The loss is recorded as damage, which also
+        // forces further passes.
         if result.is_ok() || problems.iter().any(|problem| problem.object.is_some()) {
             self.status.lock().moved_from = None;
         }
@@ -137,9 +138,9 @@ async fn mark(
     for point in &points {
         unreferenced.remove(&hash(&point.key));
     }
-    // Keep the restore points that were copied from an earlier cluster only while this cluster
-    // still has its own first restore point. The copied points are older, so they have expired once
-    // that first point has.
+    // Restore points that were copied from an earlier cluster are older than all of this cluster's
+    // own points. So once this cluster's first point (sequence 1) has expired, the copied points
+    // have expired too. Keep the copied points only until then.
     let has_first = points.first().is_none_or(|point| point.id.sequence() == 1);
     let mut foreign = dependants(store, prefix, image).await?;
     for source in inherited::copied(image, prefix)
@@ -221,8 +222,8 @@ async fn sweep(
     check_active: &(dyn Fn() -> Result<(), Problem> + Sync),
 ) -> Result<(), Problem> {
     store.put(&Counts::key(prefix), counts.encode()).await?;
-    // Delete the restore points first, so that an interrupted deletion leaves no point without its
-    // objects.
+    // Delete the restore points before the objects that they refer to. If the deletion is
+    // interrupted, every remaining restore point then still has all of its objects.
     let points = store.list(&format!("{prefix}/points"));
     delete_expired(store, points, counts, check_active).await?;
     delete_expired(store, store.list(prefix), counts, check_active).await

@@ -67,8 +67,8 @@ impl Archive {
         let own_points = thinning::retained(&store.points(prefix).await?, &image);
         let needed = references::all(store, Some(&image), own_points, &is_inherited);
         copy_objects(store, prefix, needed, &|copied| count(job, copied)).await?;
-        // Copy the earlier clusters' restore points too. Once the copy is done, restore points are
-        // looked up only at the new URL, so a point that was not copied could no longer be found.
+        // Copy the earlier clusters' restore points too. After the copy, restore points are looked
+        // up only in this cluster's archive, so any point left behind would become unreachable.
         let (already, mut points) = (copied(&image, prefix), Vec::new());
         for source in sources
             .keys()

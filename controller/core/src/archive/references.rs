@@ -137,7 +137,8 @@ pub(super) fn all<'a>(
             roots = Roots::default();
             match store.point(&point).await {
                 Ok(point) => roots = Roots::of_point(point),
-                // The restore point was deleted as surplus (see `thinning`) after it was listed.
+                // The restore point was listed, but has since been deleted by `thinning`, which
+                // removes old points. Skip it.
                 Err(error) if error.kind == ErrorKind::Missing => {}
                 Err(error) => yield Err(error),
             }

@@ -101,9 +101,9 @@ impl ReplacementCheck {
     }
 }
 
-/// Reads the newest `SAMPLED_MANIFESTS` manifests. If the archive has moved to a new URL
-/// (`has_moved`), every sampled manifest must exist. Otherwise the check passes if any of them
-/// exists, so that a single lost object does not stop all uploads.
+/// Checks that the store has this cluster's archive, by reading the newest `SAMPLED_MANIFESTS`
+/// manifests. If the archive has moved to a new URL (`has_moved`), all of these manifests must
+/// exist. Otherwise one is enough, so that a single lost object does not stop all uploads.
 async fn sample_manifests(
     store: &Store,
     image: &MetadataImage,

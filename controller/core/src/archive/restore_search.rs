@@ -137,7 +137,8 @@ impl Archive {
             let listed = store.points(prefix).await;
             points.extend(match *prefix == self.prefix() {
                 true => listed?,
-                // The operator may have deleted an earlier cluster's archive.
+                // Ignore a permanent error from an earlier cluster's archive, because the operator
+                // may have deleted that archive.
                 false => unless_lasting(listed)?.unwrap_or_default(),
             });
         }

@@ -178,10 +178,10 @@ impl Archive {
         if !(request.allow_missing || request.dry_run) {
             check_complete(&topic)?;
         }
-        // A restore normally reports that records written after the chosen restore point are
-        // missing. Skip that report if the request names a point of an earlier cluster. That
-        // cluster's points stop because the whole cluster ended, so even a topic that was never
-        // deleted has no final point.
+        // Deleting a topic normally takes a final restore point. If a deleted topic has no
+        // such point, its last records may be missing, and the restore reports that. Skip the
+        // report if the request names a point of an earlier cluster. That cluster may have ended
+        // without deleting the topic, so no final point can be expected.
         let is_named_source = request.point.is_some() && !store.owns(&chosen.point.key);
         if existing != Some(chosen.topic_id) && !is_named_source {
             // The point may be that of an abandoned deletion, after which the writes went on.

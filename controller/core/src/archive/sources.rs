@@ -58,8 +58,8 @@ impl Archive {
             let (image, now) = (self.quorum.image(), self.clock.now().monotonic);
             let mut needed = self.sources(&image);
             let newest = self.point_status().newest;
-            // Errors are ignored here, because the task that takes restore points reports a failing
-            // store.
+            // An error from `find_unneeded_sources` is ignored here. It means that the object store
+            // is failing, and the task that takes restore points already reports that.
             if newest != seen_point
                 && (needed.iter()).any(|source| source.state == ArchiveSourceState::NeededByPoints)
                 && self.find_unneeded_sources().await.is_ok()
@@ -120,9 +120,10 @@ impl Archive {
         problems
     }
 
-    /// Finds the earlier clusters' archives that are no longer needed. Copying an archive's objects
-    /// is not enough, because a restore finds objects through the newest restore point. The
-    /// original archive is needed until that point refers to the copies.
+    /// Finds the earlier clusters' archives that are no longer needed. Such an archive is still
+    /// needed right after its objects have been copied, because the newest restore point still
+    /// refers to the originals. It becomes unneeded once the newest restore point refers to the
+    /// copies.
     async fn find_unneeded_sources(&self) -> Result<(), ArchiveError> {
         let (store, prefix) = (self.store(), self.prefix());
         if let Some(newest) = store.points(&prefix).await?.pop() {

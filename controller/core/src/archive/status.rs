@@ -101,8 +101,9 @@ impl Status {
         problems
     }
 
-    /// Whether garbage collection must run again, because only its next pass can detect a possible
-    /// problem or confirm that a known problem is gone.
+    /// Returns whether garbage collection must run another pass. A pass checks the archive's
+    /// objects, so it is needed to check an archive that has moved, or to confirm that a known
+    /// problem is gone.
     pub(super) fn needs_another_pass(&self) -> bool {
         self.moved_from.is_some()
             || !self.damage.is_empty()

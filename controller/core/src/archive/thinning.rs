@@ -85,9 +85,10 @@ fn ages(points: &[PointRef], interval: Duration) -> Vec<Duration> {
     ages
 }
 
-/// Returns the indexes of the restore points to delete. A scheduled point is deleted if it is over
-/// an hour old and was taken in the same hour as the previous point. Once it is over a week old, it
-/// is deleted if it was taken on the same day as the previous point.
+/// Returns the indexes of the restore points to delete. Only scheduled points are deleted, and only
+/// in these two cases:
+/// - The point is over an hour old, and was taken in the same hour as the previous point.
+/// - The point is over a week old, and was taken on the same day as the previous point.
 fn surplus(points: &[PointRef], interval: Duration) -> Vec<usize> {
     let ages = ages(points, interval);
     let is_surplus = |index: &usize| {

@@ -88,8 +88,8 @@ impl Archive {
             self.status.lock().report(Task::Verification, gaps);
         }
         if is_complete || !self.status().damage.is_empty() {
-            // If saving fails, the next round of garbage collection saves the verification's
-            // results.
+            // Ignore a failure to save the verification's results. The garbage collection task
+            // saves them again in its next round.
             drop(self.save_notes().await);
         }
         self.reupload(&damage).await;

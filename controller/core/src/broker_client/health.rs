@@ -40,8 +40,8 @@ pub struct HealthReports {
 }
 
 impl HealthReports {
-    /// Iterates over one list in every broker's report, yielding each entry with its broker's id.
-    /// `list` selects the list from a report.
+    /// Uses `list` to pick one list out of each broker's report. Yields every entry of those lists,
+    /// together with the id of the broker that reported it.
     pub fn each<'a, T: 'a>(
         &'a self,
         list: impl Fn(&'a BrokerReport) -> &'a [T] + 'a,

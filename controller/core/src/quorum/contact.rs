@@ -72,8 +72,9 @@ impl Quorum {
     async fn compare_disks_once(&self, limit: Duration) {
         let inner = &self.inner;
         let (voters, others) = self.electorate();
-        // The voters that could elect a new leader. A voter that does not respond to this leader
-        // stays in the set, because the other voters may still be able to reach it.
+        // `electors` holds the voters that could elect a new leader. A voter is removed below if it
+        // reports a slow disk. A voter that does not respond is kept, because it may still be able
+        // to reach the other voters and vote.
         let mut electors: BTreeSet<_> = others.iter().map(|(id, _)| *id).collect();
         let requests = others.into_iter().map(|(id, voter)| async move {
             let is_slow = inner.network.call(id, &voter, PATH_DISK, &()).await;

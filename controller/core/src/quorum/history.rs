@@ -104,12 +104,13 @@ impl Quorum {
         };
         let (log, has_leader) = (&self.inner.log, self.leader().is_some());
         let (last, until) = (log.last_log_id(), until.min(log.bounds().1));
-        // Report no entries while a snapshot is being installed. The entries that the snapshot
-        // replaces may never have been committed.
+        // While a snapshot is being installed, the log still has the entries that the snapshot
+        // replaces. Those entries may never have been committed, so they are no evidence of a
+        // diverged log. Report no entries in that case.
         let is_replaced =
             applied.is_some_and(|applied| last.is_none_or(|it| it.index < applied.index));
-        // Unreadable entries are left out, because they prove nothing. The log scrubber reports the
-        // damage.
+        // If the entries cannot be read, report none, because damaged entries are no evidence of a
+        // diverged log. The background check of the log (the scrubber) reports the damage.
         let entries = log.read(until.saturating_sub(WINDOW), until);
         let entries = entries.ok().filter(|_| !is_replaced).into_iter().flatten();
         History {
@@ -148,9 +149,10 @@ impl Quorum {
     /// majority's.
     #[cfg_attr(feature = "mutations", without(TermsProveHistory => false))]
     pub(super) async fn compare_with(&self, id: ControllerId) -> bool {
-        // Skip the comparison if `id` is this controller. That can happen, because a controller
-        // with an empty log queries every configured voter, including itself. If it is the only
-        // voter, it would mistake its own Raft request for proof of a second quorum, and stop.
+        // Never compare this controller with itself. `id` can be this controller's own id, because
+        // a controller with an empty log sends a Raft request to every configured voter, including
+        // itself. Without this check, a sole voter would mistake its own request for one from a
+        // second quorum, and would stop.
         if id == self.identity().controller_id {
             return false;
         }
@@ -248,8 +250,12 @@ mod tests {
     fn only_what_raft_cannot_explain_is_a_contradiction() {
         type Entries = &'static [(u64, i64)];
         let majority = [(1, 10), (2, 20), (2, 21)];
-        // Columns: the case's name, this member's entries, how many of them it has applied, the
-        // majority's `is_applied_final`, and whether the two logs contradict each other.
+        // Columns:
+        // - `name`: a description of the case.
+        // - `entries`: this member's log, as the term and creation time of each entry.
+        // - `applied`: the number of entries that this member has applied.
+        // - `is_final`: the value of `is_applied_final` for the `majority` log.
+        // - `expected`: whether this member's log contradicts the `majority` log.
         let rows: [(&str, Entries, usize, bool, bool); 11] = [
             ("the same log",                   &[(1, 10), (2, 20), (2, 21)],          3, true,  false),
             ("an older copy",                  &[(1, 10)],                            1, true,  false),

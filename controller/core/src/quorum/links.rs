@@ -18,8 +18,8 @@ use super::types::ControllerId;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A voter's report counts until it has left more checks than this unanswered.
 const REPORT_CHECKS: u32 = 2;
-/// How many rounds of link checks a voter counts as recently down after it comes back. During this
-/// time, other nodes may still report the voter as unreachable.
+/// After a voter comes back, it still counts as recently down for this many rounds of link checks.
+/// During those rounds, other nodes may still report the voter as unreachable.
 const RETURN_CHECKS: u32 = 10;
 /// A member that gets no check for this long suspects its own listener. No broker's session
 /// expires that soon.

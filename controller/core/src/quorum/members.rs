@@ -17,8 +17,8 @@ use super::change::{ChangeError, Facts, Members, Step, address_to_check};
 use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
 
 /// The timeout for fetching another controller's identity during a change of the quorum's voters.
-/// It is short because a broker may have forwarded the request. Two attempts and the change itself
-/// must then all fit within that broker's timeout.
+/// It is short, because a broker may have forwarded the request to change the voters and be waiting
+/// for the answer. Two fetches and the change itself must finish before that broker times out.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a membership change waits for the previous change to finish its last step.
 const TURN_TIMEOUT: Duration = Duration::from_millis(200);

@@ -512,14 +512,16 @@ impl Quorum {
         self.inner.published.image()
     }
 
-    /// Whether this controller has replayed its metadata log: its image is non-empty, and at least
-    /// as new as before the restart. A restarted controller first applies only its snapshot. It
+    /// Returns whether this controller has replayed its metadata log. That is the case once its
+    /// metadata image is non-empty and at least as new as it was before the restart.
+    ///
+    /// The replay takes two steps. A restarted controller first applies only its snapshot. It
     /// applies the later log entries once a leader reports that they are committed.
     pub fn has_replayed(&self) -> bool {
         let inner = &self.inner;
         let applied = inner.published.applied_end().unsigned_abs();
-        // Also compare with the log's current end. The log may have shrunk since startup, because
-        // the leader may have truncated uncommitted entries.
+        // The replay normally ends at `log_end_at_start`. But the leader may have truncated
+        // uncommitted entries since startup, so reaching the log's current end counts too.
         applied > 0 && (applied >= inner.log_end_at_start || applied >= inner.log.bounds().1)
     }
 

@@ -7,8 +7,8 @@ use kuorum_rules::impairments::is_slow_disk;
 
 /// How long the slowest write is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
-/// How long after the latest write the measured write times remain valid. This is long, because a
-/// quiet cluster rarely changes its metadata.
+/// The measured write times stay valid for this long after the latest write. The period is long,
+/// because a quiet cluster rarely writes metadata and so rarely produces a new measurement.
 const IDLE_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,8 @@ pub(super) struct WriteTimes {
     slowest: (Duration, Monotonic),
     /// The durations of the five most recent writes, newest first. Unused slots are `None`.
     recent: [Option<Duration>; 5],
-    /// When the next call to `tick` is due. The call comes late if the whole process was paused.
+    /// The time at which the next call to `tick` is due. If the call comes later, the whole process
+    /// was paused.
     next_tick: Option<Monotonic>,
     /// When the latest call to `tick` was due, and when it actually happened.
     last_delay: (Monotonic, Monotonic),
@@ -48,11 +49,12 @@ impl WriteTimes {
         self.last_delay = (due.unwrap_or(now), now);
     }
 
-    /// Returns the duration of the fastest recent write. Taking the minimum filters out a single
-    /// stall or large entry.
+    /// Returns the duration of the fastest recent write. Taking the minimum keeps a single stall or
+    /// large entry from making the disk look slow.
     ///
-    /// A slow result is returned only after five writes. A fast result needs only one write, so
-    /// that a controller that has just restarted can be compared with the other controllers.
+    /// If that duration suggests a slow disk, returns `None` until five writes have been measured.
+    /// A short duration is returned from the first write on, so that a controller that has just
+    /// restarted can be compared with the other controllers.
     pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
         let fastest = self.recent.into_iter().flatten().min()?;
         let may_be_slow = is_slow_disk(fastest.as_millis() as u64, [0].into_iter());

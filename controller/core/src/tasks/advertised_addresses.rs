@@ -161,8 +161,9 @@ fn is_for_another_machine(host: &str, error: &CallError) -> bool {
         && matches!(error, CallError::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns the unreachable listeners that are worth reporting. A probe that failed at some step
-/// counts only if at least half of the brokers passed that step on the listener of the same name.
+/// Returns the unreachable listeners that are worth reporting. Each failed probe is compared with
+/// the probes of the same listener on all brokers. The failure is reported only if at least half of
+/// those probes passed the step at which this one failed.
 ///
 /// If most probes fail, the brokers are not at fault. Either the controller is outside the clients'
 /// network, or the load balancers expect TLS.
@@ -191,8 +192,10 @@ mod tests {
 
     #[test]
     fn a_failure_counts_if_half_of_its_listeners_brokers_are_reached() {
-        // Columns: the probes, and the positions of the probes that are reported. Each probe is a
-        // listener's name, with `!` if the probe could not connect and `?` if it got no response.
+        // Columns:
+        // - `text`: one word per probe. The letter is the listener's name. A `!` means that the
+        //   probe could not connect, and a `?` means that it got no response.
+        // - `expected`: the zero-based positions of the probes that are reported as unreachable.
         let rows: [(&str, &[i32]); 8] = [
             ("A A? A", &[1]),
             ("A? A? A?", &[]),

@@ -67,11 +67,12 @@ impl MetadataImage {
         self.archive.locations.get(prefix).map(String::as_str)
     }
 
-    /// Returns the URL from which to read each cluster's archive prefix during a restore. `self` is
-    /// the image stored in the restore point, and that point was found under `prefix` at `url`.
+    /// Maps each cluster's archive prefix to the URL from which a restore must read it. `self` is
+    /// the metadata image stored in the restore point. `prefix` and `url` say where that restore
+    /// point was found.
     ///
-    /// The whole archive may have been copied to `url` since the point was written. In that case,
-    /// every prefix that was stored at the archive's old URL is mapped to `url` too.
+    /// The whole archive may have been copied to `url` since the restore point was written. The
+    /// image then still names the archive's old URL, so that URL is replaced with `url`.
     pub fn archive_locations_at(&self, prefix: &str, url: &str) -> BTreeMap<String, String> {
         let mut locations = self.archive_sources();
         let is_copy = |path: &str| path.starts_with('/') && path.ends_with("/inherited");
@@ -213,9 +214,10 @@ impl MetadataImage {
         }
     }
 
-    /// Whether `topic` is an internal topic that must be archived because it may contain consumer
-    /// offsets for an archived topic. This overrides the cluster default of `archive.enable`, but
-    /// not a value that is set on the internal topic itself.
+    /// Returns whether `topic` is an internal topic that must be archived, because it may contain
+    /// consumer offsets for an archived topic. Such a topic is archived even if the cluster default
+    /// of `archive.enable` is off. A value of `archive.enable` that is set on the internal topic
+    /// itself still takes precedence.
     fn holds_archived_offsets(&self, topic: &str) -> bool {
         let own_value = |name: &str| {
             let settings = self.configs_of(&ConfigResource::Topic(name.to_owned()))?;

@@ -412,9 +412,9 @@ impl MetadataImage {
             let broker = self.broker(replica);
             broker.is_some_and(|broker| !broker.directories.contains(&directory))
         };
-        // A missing log directory normally makes the log unreadable. The exception is a partition
-        // whose broker restarted without that directory. The broker then has another directory, on
-        // which the replica could become leader.
+        // A missing log directory normally makes the replica `Unreadable`. The exception is a
+        // partition's only replica whose broker restarted without the directory. That broker is
+        // running with another directory, in which the replica could start a new log and lead.
         let is_awaited = partition.awaited_directory().is_some();
         match !is_awaited && partition.directory(replica).is_some_and(is_offline) {
             true => LogState::Unreadable,

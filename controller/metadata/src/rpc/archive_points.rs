@@ -70,8 +70,8 @@ pub enum StepReply {
     Done,
     /// The partitions of `__transaction_state` whose coordinators were paused until now.
     Resumed(Vec<(PartitionIndex, LeaderEpoch)>),
-    /// The reply to `CheckUnused`. It lists a partition of `__transaction_state` if that
-    /// partition's coordinator has no record of a transaction that wrote to the requested topics.
+    /// The reply to `CheckUnused`. Lists the partitions of `__transaction_state` whose coordinators
+    /// know of no transaction that wrote to the requested topics.
     Unused(Vec<(PartitionIndex, LeaderEpoch)>),
     Uploading,
     /// The wanted partitions, except those of topics that have been deleted.

@@ -47,8 +47,8 @@ pub enum SyncStatus {
 /// What the active controller has concluded about a hung disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HangVerdict {
-    /// No other disk in the cluster syncs in time either. Moving away from the hung log directory
-    /// would not help, so it stays in use.
+    /// None of the cluster's other disks syncs in time either. The hung log directory stays in use,
+    /// because switching to other disks would not help.
     Shared,
     /// Some partition needs the hung log directory, so the directory stays online. A replica in
     /// that directory gives up its leadership or ISR membership only if another replica can take
@@ -71,8 +71,8 @@ pub struct DiskOrders {
 }
 
 impl DiskOrders {
-    /// Returns the partition's replicas that are in a hung log directory with the verdict
-    /// [`HangVerdict::Needed`]. Such a directory stays online, although other disks are healthy.
+    /// Returns the partition's replicas whose log directory is hung but stays online because some
+    /// partition needs it. See [`HangVerdict::Needed`].
     pub fn hung_replicas(&self, partition: &PartitionImage) -> BTreeSet<BrokerId> {
         let is_hung = |replica: &BrokerId| {
             let directory = partition.directory(*replica);

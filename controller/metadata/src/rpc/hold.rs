@@ -23,8 +23,8 @@ pub struct HoldRequestId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldRequest {
     pub id: HoldRequestId,
-    /// How long after this heartbeat the controller will fence the broker, unless another heartbeat
-    /// arrives.
+    /// The broker's session timeout. The controller fences the broker if no further heartbeat
+    /// arrives within this time.
     pub session_ms: u64,
     /// An offset in the metadata log. The log up to this offset contains every leader election that
     /// was decided before this reply.

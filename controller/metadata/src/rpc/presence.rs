@@ -47,8 +47,8 @@ pub struct NodeReport {
     pub clock_skew: ClockSkew,
 }
 
-/// How far other clocks are ahead of the time that a broker uses, in seconds. All fields are empty
-/// if the clocks agree.
+/// The differences between a broker's time and other clocks, in seconds. A positive value means
+/// that the other clock is ahead. All fields are empty if the clocks agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSkew {
     /// The clock of the broker's own machine.
@@ -67,8 +67,9 @@ pub struct ExpirySkew {
     /// The expiry clock minus the broker's ordinary time, in seconds. The value is negative,
     /// because the expiry clock is behind. [`ClockSkew`] uses the same sign convention.
     pub seconds: i64,
-    /// The number of seconds until the broker advances its expiry clock. It is `None` if no advance
-    /// is scheduled, because no later time has been confirmed yet.
+    /// The number of seconds until the broker moves its expiry clock forward to catch up. The
+    /// broker schedules that step only after the later time has been confirmed, so this field is
+    /// `None` until then.
     pub remaining_seconds: Option<u64>,
 }
 
@@ -77,7 +78,8 @@ pub struct ExpirySkew {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiryTime {
     pub time: Timestamp,
-    /// The next scheduled advance of the broker's expiry clock: the new time, which has been
-    /// confirmed, and the number of milliseconds until the advance.
+    /// The next scheduled forward step of the clock that the broker uses to expire data. The first
+    /// value is the time that the clock will step to. The second value is the number of
+    /// milliseconds until the step.
     pub next: Option<(Timestamp, u64)>,
 }

@@ -969,12 +969,12 @@ fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
     }
 }
 
-/// Columns:
-/// - The name of the case.
-/// - The controller's stalls. Each stall has the time since the previous step and the stall's
-///   measured length, both in milliseconds.
-/// - Whether the broker sends a heartbeat after the first stall.
-/// - The expected time left in the broker's session after the last stall.
+/// Columns of the table:
+/// - `case`: the name of the case.
+/// - `stalls`: one pair for each stall of the controller. The first number is the time that really
+///   passes, and the second is the stall length that the controller measures, both in milliseconds.
+/// - `is_heard`: whether the broker sends a heartbeat after the first stall.
+/// - `left`: the milliseconds expected to remain of the broker's session after the last stall.
 #[test]
 fn after_a_stall_of_the_controller_a_silent_broker_gets_one_more_session() {
     use std::time::Duration;

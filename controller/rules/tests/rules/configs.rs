@@ -1210,8 +1210,11 @@ fn replacing_the_defaults_removes_only_what_kafka_would() {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     };
     let forever = "log.retention.ms=-1";
-    // Columns: the cluster defaults that are set in addition to `KEPT`, the request, its expected
-    // outcome, and the expected defaults afterwards.
+    // Columns:
+    // - `before`: the cluster defaults at the start, in addition to `KEPT`.
+    // - `request`: the values in the AlterConfigs request.
+    // - `expected`: the request's error code.
+    // - `after`: the cluster defaults at the end, in addition to `KEPT`.
     for (before, request, expected, after) in [
         (forever,            "num.partitions=1000",              Refused, forever),
         (forever,            "num.partitions=9 acks.durability=flushed", Refused, forever),

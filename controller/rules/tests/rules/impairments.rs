@@ -70,8 +70,12 @@ fn leader(world: &World, topic: &str) -> i32 {
 
 #[test]
 fn the_most_suitable_replica_leads() {
-    // Columns: the number of brokers, the replicas, the faults, the expected leader, and the
-    // brokers that are expected to count as cut off.
+    // Columns:
+    // - `brokers`: the number of brokers.
+    // - `replicas`: the partition's replicas. The first is the initial leader.
+    // - `faults`: what each broker reports. `3:1` means that broker 3 cannot reach broker 1.
+    // - `expected`: the leader afterwards.
+    // - `cut_off`: the brokers that the controller should blame for the failed links.
     let rows = [
         (3, "1,2,3", "1:damaged", 2, ""),
         (3, "1,2,3", "1:full 2:damaged", 3, ""),
@@ -219,7 +223,10 @@ fn a_sound_broker_may_not_stop_beside_an_impaired_one() {
 
 #[test]
 fn a_reassignment_keeps_a_sound_copy() {
-    // Columns: the brokers that are down, the reassignment's target, and the replicas afterwards.
+    // The partition has the replicas 1, 2 and 3, and replica 1 is damaged. Columns:
+    // - `down`: the brokers that are fenced.
+    // - `target`: the replicas that the reassignment asks for.
+    // - `expected`: the partition's replicas afterwards.
     let rows = [
         ("", "1", "1,2,3"),
         ("", "1,2", "1,2"),
@@ -286,8 +293,11 @@ fn a_broker_that_lags_the_metadata_is_elected_last_until_it_catches_up() {
 #[test]
 fn a_hung_disk_gives_up_only_what_a_member_that_syncs_in_time_can_take() {
     use HangVerdict::{Dispensable, Needed, Shared};
-    // Columns: the replicas of a second topic, the faults, the expected verdict on broker 1's disk,
-    // and the expected leaders of both topics while that disk is online.
+    // Topic `a` is on brokers 1, 2 and 3. Columns:
+    // - `replicas`: the replicas of a second topic, `b`.
+    // - `faults`: the disk status that each broker reports.
+    // - `verdict`: the controller's expected verdict on broker 1's disk.
+    // - `leaders`: the expected leaders of `a` and `b` while that disk is still online.
     let rows = [
         ("1,2,3", "1:late 2:fast 3:fast", None, [1, 1]),
         ("1,2,3", "1:hung 2:fast 3:fast", Some(Dispensable), [1, 1]),
@@ -356,8 +366,12 @@ fn propose(world: &mut World, members: &str, high_watermark: Option<i64>) {
 
 #[test]
 fn a_leader_hands_over_instead_of_shrinking_below_the_minimum() {
-    // Columns: the faults, `min.insync.replicas`, the proposed ISR, the proposal's high watermark,
-    // and the expected result.
+    // Broker 1 leads the partition and proposes a smaller ISR. Columns:
+    // - `faults`: the faults that the brokers report.
+    // - `min_isr`: the topic's `min.insync.replicas`.
+    // - `members`: the proposed ISR.
+    // - `high_watermark`: `Some` if the leader says that its records reach no follower.
+    // - `expected`: the partition's state afterwards.
     let rows = [
         ("", "2", "1", Some(5), "leader=2 epoch=1 isr=1,2,3"),
         ("2:full", "2", "1", Some(5), "leader=3 epoch=1 isr=1,2,3"),

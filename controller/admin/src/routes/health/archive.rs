@@ -43,7 +43,8 @@ pub(crate) async fn findings(admin: &Admin, image: &MetadataImage) -> Vec<Findin
 /// Returns the health findings about the archive.
 ///
 /// A standby controller returns no findings, because only the active controller knows the archive's
-/// state. This hides nothing: a health report that a standby builds itself is always unhealthy.
+/// state. The missing findings cannot make the cluster look healthy, because a standby that builds
+/// the health report itself always reports the cluster as unhealthy.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,

@@ -1,5 +1,5 @@
-//! Lists every node's clock as soon as any two clocks disagree, because the controller cannot tell
-//! which clock is right.
+//! The health check for clock skew. If any two clocks disagree, the controller cannot tell which
+//! one is right, so the health report lists the clock of every node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,8 +31,9 @@ fn clocks(skews: &BTreeMap<BrokerId, ClockSkew>, active: ControllerId) -> Vec<It
     if skews.values().all(|skew| *skew == ClockSkew::default()) {
         return Vec::new();
     }
-    // Each broker reports skews relative to its own time. Measuring from the active controller's
-    // clock makes the reports comparable.
+    // Each broker reports how far other clocks are from its own time, so the reports of different
+    // brokers have different baselines. Subtract the active controller's skew from each value, to
+    // give all reports the same baseline.
     let base = |skew: &ClockSkew| {
         let found = skew.controllers.iter().find(|(id, _)| *id == active);
         found.map_or(0, |(_, seconds)| *seconds)

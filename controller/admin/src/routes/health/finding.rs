@@ -207,8 +207,9 @@ impl Finding {
 
     /// Returns this finding's root cause, if it is among the `earlier` findings.
     ///
-    /// If this finding names nodes, its causes together must name all of those nodes. Otherwise an
-    /// unrelated fault on another node would be reported as a mere consequence.
+    /// If this finding is about particular nodes, each of those nodes must appear in at least one
+    /// cause. This rule keeps a fault on one node from being reported as the consequence of an
+    /// unrelated fault on another node.
     fn root_cause(&self, earlier: &[Self]) -> Option<HealthCode> {
         let (nodes, possible) = (self.nodes(), self.code.definition().causes);
         let causes = earlier.iter().filter(|cause| {
@@ -235,8 +236,9 @@ pub(crate) fn arrange(findings: impl IntoIterator<Item = Finding>) -> Vec<Findin
         let cause = findings[index].root_cause(&findings[..index]);
         findings[index].caused_by = cause;
         if findings[index].severity.is_problem() {
-            // If the cause of this problem is only a note, raise the note to a warning, so that it
-            // is listed among the problems, above its consequence.
+            // The report lists problems and notes separately. If a note is the cause of this
+            // problem, raise the note to a warning. The cause then appears in the list of problems,
+            // above its consequence.
             let notes = findings
                 .iter_mut()
                 .filter(|it| it.severity == Severity::Notice);
@@ -321,8 +323,9 @@ mod tests {
 
     #[test]
     fn a_consequence_is_listed_beneath_the_cause_that_accounts_for_its_nodes() {
-        // Each row has the findings, written as `CODE:nodes`, and then the expected report, in
-        // which `A<B` means that A is caused by B.
+        // Columns:
+        // - `found`: the findings, each written as `CODE:nodes`. Each digit is one node's id.
+        // - `expected`: the problems in the report, in order. `A<B` means that A is caused by B.
         let rows = [
             (
                 "UNDER_REPLICATED_PARTITIONS:2 SLOW_DISK:3 CONTROLLERS_UNREACHABLE:2 FENCED_BROKERS:2",

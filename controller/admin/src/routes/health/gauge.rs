@@ -35,9 +35,8 @@ struct Count {
 }
 
 impl HealthGauge {
-    /// Returns the number of affected resources for each health code. A standby controller can
-    /// report only the code `NotAVoter`, because all it knows is whether it is cut off from the
-    /// quorum.
+    /// Returns the number of affected resources for each health code. A standby controller knows
+    /// only whether it is cut off from the quorum, so it can report only the code `NotAVoter`.
     pub(crate) async fn read(&self, admin: &Admin) -> Counts {
         if !admin.active.may_decide() {
             if admin.quorum.status().leader.is_some() {

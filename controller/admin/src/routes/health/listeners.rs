@@ -51,9 +51,9 @@ fn login_problem(
     if listener.logins != Some(0) {
         return None;
     }
-    // A trust store without a CA certificate can be valid, because it may contain the clients' own
-    // certificates. Do not report it if the same listener on any broker has accepted logins with
-    // such a trust store.
+    // A trust store without a CA certificate can still work, because it may contain the clients'
+    // own certificates. So first look for a broker on which the same listener also lacks a CA
+    // certificate but has accepted logins. If there is one, do not report the trust store.
     let works_without_issuer = |(_, other): &(BrokerId, ListenerReport)| {
         other.name == listener.name && other.lacks_issuer && other.logins > Some(0)
     };
@@ -79,15 +79,17 @@ fn login_problem(
     Some((code, format!("{refused} refused")))
 }
 
-/// Whether `listener` would probably accept some of the clients that another broker refused.
-/// `refusals` comes from that other broker. The caller has checked that `listener` accepts logins.
+/// Returns whether `listener` would probably accept a client that another broker refused.
+/// `refusals` lists the logins that the other broker refused. The caller must already have checked
+/// that `listener` accepts some logins.
 fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
     let (outdated, others): (Vec<_>, Vec<_>) =
         (refusals.iter()).partition(|refusal| refusal.kind == RefusalKind::Outdated);
     let Some(recent) = &listener.recent_logins else {
-        // This broker runs an older release, which reports a count of refused logins but not the
-        // clients. If the count is nonzero, assume that this broker refused one of the clients in
-        // `refusals` too. At least two distinct clients are then required.
+        // The broker of `listener` runs an older release. It reports how many logins it refused,
+        // but not whose. If it refused any, assume that it refused one of the clients in
+        // `refusals`. It can then be expected to accept a client only if `refusals` has a second
+        // one.
         return clients(others.into_iter()) > usize::from(listener.refused_logins > 0);
     };
     let is_accepted = |refusal: &&LoginRefusal| {
@@ -95,8 +97,9 @@ fn would_accept(listener: &ListenerReport, refusals: &[LoginRefusal]) -> bool {
             refusal.kind == RefusalKind::Unnamed || recent.users.contains(&refusal.client);
         is_known && !recent.refusals.contains(refusal)
     };
-    // For a wrong password or an expired token, require at least two users. A single user proves
-    // nothing, because the password may have changed since that user last logged in successfully.
+    // A wrong password or an expired token (`outdated`) counts only if it affects at least two
+    // users who have logged in to `listener`. With a single user, the likely explanation is that
+    // the password changed after that user's last successful login.
     others.iter().any(is_accepted) || clients(outdated.into_iter().filter(is_accepted)) > 1
 }
 
@@ -134,8 +137,10 @@ mod tests {
             Some(HealthCode::TrustStoreUnusable),
             Some(HealthCode::LoginsRefused),
         );
-        // Columns: the listener's report, the report of the same listener on another broker, and
-        // the expected problem.
+        // Columns:
+        // - The report of the listener under test, as JSON.
+        // - The report of the same listener on another broker.
+        // - The health code that is expected for the listener under test.
         let rows = [
             (r#"{"logins": 0, "refused_logins": 4}"#, "{}", None),
             (r#"{"logins": 0, "refused_logins": 5}"#, "{}", logins),
@@ -164,10 +169,13 @@ mod tests {
         }
     }
 
-    /// Builds a listener's report from the space-separated words in `text`. A single letter is a
-    /// user who logged in. A three-character word is a refused login: first the `RefusalKind` (`!`
-    /// for `Outdated`, `-` for `User`, `?` for `Unnamed`), then a letter for the client and a digit
-    /// for the reason. The word `old` omits `recent_logins`, as brokers of older releases do.
+    /// Builds a listener's report from the space-separated words in `text`. There are three kinds
+    /// of word:
+    /// - A single letter, such as `a`, is a user who logged in.
+    /// - A word such as `!a1` is a refused login. The symbol is the `RefusalKind`: `!` for
+    ///   `Outdated`, `-` for `User`, `?` for `Unnamed`. The letter is the client, and the digit is
+    ///   the reason.
+    /// - `old` omits `recent_logins` from the report, as brokers of older releases do.
     fn listener(text: &str) -> ListenerReport {
         let mut recent = RecentLogins::default();
         for word in text.split_whitespace().filter(|word| *word != "old") {

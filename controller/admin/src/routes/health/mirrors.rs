@@ -32,7 +32,8 @@ const CODES: [(HealthCode, &[&str]); 9] = [
 /// Returns the health findings about mirrors.
 ///
 /// A standby controller returns no findings, because only the active controller knows the mirrors'
-/// state. This hides nothing: a health report that a standby builds itself is always unhealthy.
+/// state. The missing findings cannot make the cluster look healthy, because a standby that builds
+/// the health report itself always reports the cluster as unhealthy.
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context {
         admin,

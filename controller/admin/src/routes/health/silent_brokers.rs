@@ -22,9 +22,9 @@ pub(super) fn finding(brokers: &HealthReports) -> Finding {
             without_groups.push(Item::broker(*id).detail("(missing: groups)"));
         }
     }
-    // If the brokers' reports lack only the part about groups, report a note instead of a problem.
-    // That part cannot hide a problem: findings about consumer groups are only notes, and a
-    // separate health code covers share groups whose state is unknown.
+    // If only the group information is missing from the brokers' reports, report a note instead of
+    // a problem. The missing information cannot conceal a problem. Findings about consumer groups
+    // are never more than notes, and share groups with an unknown state have their own health code.
     match items.is_empty() {
         true => Finding::new(HealthCode::BrokersNotInspected, without_groups).informational(),
         false => Finding::new(
@@ -44,9 +44,11 @@ mod tests {
 
     #[test]
     fn a_missing_report_is_never_healthy() {
-        // Columns: the brokers that did not answer, the unfinished parts of broker 1's health
-        // report, whether broker 1 has examined its groups, and the expected numbers of problems
-        // and notes.
+        // Columns:
+        // - `silent`: the ids of the brokers that did not answer.
+        // - `unfinished`: the parts that are missing from broker 1's health report.
+        // - `has_groups`: whether broker 1's report covers its groups.
+        // - `expected`: the number of problems and the number of notes in the result.
         let rows: [(&[i32], &[&str], bool, _); 4] = [
             (&[], &[], true, (0, 0)),
             (&[2], &[], true, (1, 0)),

@@ -113,9 +113,10 @@ fn add_loss(election: &mut UncleanElection, event: &Event) {
             election.lost_records = election.lost_end_offset.map(|end| end - diverged);
         }
         EventKind::SalvageSetAside { item, .. } if !election.salvage.contains(item) => {
-            // `item` identifies a saved copy of truncated records. If the copy's leader epoch is
-            // later than this unclean election's epoch, a later clean election caused the
-            // truncation. The copy then does not belong to this incident.
+            // `item` identifies a saved copy of truncated records, and contains the leader epoch of
+            // the election that caused the truncation. If that epoch is later than the epoch of
+            // this unclean election, the copy belongs to a later election. Leave such a copy out of
+            // this incident.
             let is_later = |id: ItemId| id.unclean_epoch.0 > election.leader_epoch;
             if !item.parse().is_ok_and(is_later) {
                 election.salvage.push(item.clone());

@@ -9,9 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use kuorum_admin_api::TopicRecord;
 use kuorum_protocol::PartitionIndex;
 
-/// The name prefixes of the headers that give a dead letter's original `topic` and `partition`. The
-/// flag says whether the partition is encoded as a binary int. In order, the prefixes are those of
-/// Spring's retry topics, Spring, Kafka Connect, share groups and the Rust client.
+/// The headers in which dead letters record their original topic and partition. Each entry has two
+/// fields:
+/// - A prefix. Appending `topic` or `partition` gives a header's name.
+/// - `true` if the partition is encoded as a binary int, or `false` if it is text.
+///
+/// In order, the entries are for Spring's retry topics, Spring, Kafka Connect, share groups and
+/// Kuorum's Rust client.
 const HEADERS: [(&str, bool); 5] = [
     ("kafka_original-", true),
     ("kafka_dlt-original-", true),

@@ -28,7 +28,8 @@ pub type Tails = HashMap<Key, (LeaderEpoch, Vec<TailRange>)>;
 /// The last archived contents of each offline partition.
 pub type Older = HashMap<Key, PointPartition>;
 
-/// Returns the limit for the pause after one that took `took`.
+/// Coordinators pause while a restore point is taken. Returns the time limit for the next such
+/// pause. `limit` is the previous pause's limit, and `took` is its actual duration.
 pub fn next_pause_limit(limit: Duration, took: Duration) -> Duration {
     (limit.min(took) * 2).clamp(MIN_PAUSE_LIMIT, MAX_PAUSE_LIMIT)
 }
@@ -55,8 +56,9 @@ fn archived(image: &MetadataImage) -> impl Iterator<Item = &TopicImage> {
     topics.filter(|topic| image.topic_archive(&topic.name).enabled)
 }
 
-/// Whether a restore point can be taken while partitions of this topic are offline. If so, the
-/// point uses the last archived contents of those partitions instead of waiting for them.
+/// Returns whether a restore point may be taken while partitions of `topic` are offline. If so, the
+/// restore point uses the last archived contents of the offline partitions, instead of waiting for
+/// them to come back.
 fn may_be_older(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.supports_refills() && !is_internal_topic(&topic.name)
 }

@@ -162,8 +162,9 @@ fn outlasts_slow_syncs(slow_followers: usize) -> bool {
     })
 }
 
-/// If all controllers share slow storage, no election can finish in time. The leader must then keep
-/// its lease, because nobody could replace it.
+/// The leader's disk is slow, and so are the disks of 0, 1 or 2 of its followers. With any slow
+/// follower, the followers could not finish an election in time. The leader must then keep its
+/// lease, because nobody could replace it.
 #[test]
 fn a_slow_leader_stays_unless_the_others_could_elect_a_faster_one() {
     assert_eq!([0, 1, 2].map(outlasts_slow_syncs), [false, true, true]);

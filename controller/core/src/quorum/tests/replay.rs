@@ -93,8 +93,8 @@ async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
         let published = machine.published();
         (0..).find(|offset| matches!(published.next(*offset, 1), Next::Entries(..)))
     };
-    // Columns: the time between two of the 2,500 entries, and the expected offset of the oldest
-    // entry that is still kept in memory for brokers to fetch.
+    // The test applies 2,500 entries that were created `interval_ms` apart. Recent entries stay in
+    // memory for brokers to fetch. `expected` is the offset of the oldest entry that stays.
     for (interval_ms, expected) in [(1, 0), (60_000, 1_500)] {
         let (mut running, mut restarted) = (machine(), machine());
         for entry in topics(2_500, interval_ms) {
