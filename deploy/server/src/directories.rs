@@ -217,10 +217,11 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         };
         return Ok(State::Formatted(meta.with_context(context)?));
     }
-    // A directory still counts as empty if it contains only harmless entries. These are hidden
-    // files, `lost+found`, the temporary file of an interrupted format, another of the node's
-    // directories, and regular files that no node writes (such as a start script's copy of the
-    // cluster id).
+    // A directory still counts as empty if it contains only these harmless entries:
+    // - hidden files and `lost+found`,
+    // - the temporary file of an interrupted `format` command,
+    // - another of this node's configured directories,
+    // - regular files that no node writes, such as a start script's copy of the cluster id.
     let is_data = |name: &String| {
         let is_other_directory = all.iter().any(|other| other.starts_with(path.join(name)));
         !(name.starts_with('.')

@@ -199,9 +199,10 @@ impl Node {
         failure: Option<&NodeFailure>,
         abort: impl Future<Output = ()>,
     ) -> Result<()> {
-        // If this process's controller is superseded, drop the broker at once. The controller then
-        // belongs to a second cluster or has a diverged log. A graceful shutdown would let the
-        // broker acknowledge more records.
+        // A superseded controller has founded a second cluster by mistake, or its log has diverged
+        // from the quorum's. The broker in the same process must then acknowledge no more records.
+        // Drop the broker at once, because it would keep acknowledging them during a graceful
+        // shutdown.
         let controller = self.controller.as_ref();
         if controller.is_some_and(|it| it.role.quorum().is_superseded()) {
             self.broker = None;
