@@ -28,8 +28,9 @@ impl ArchiveError {
         matches!(self.kind, ErrorKind::Missing | ErrorKind::Damaged)
     }
 
-    /// Whether the object stays unreadable until an operator acts: either the object is lost, or
-    /// its storage class, its encryption key or a permission prevents reading it.
+    /// Returns `true` if the object will stay unreadable until an operator acts. That is the case
+    /// if the object is lost, or if access to it is denied (for example, by its storage class or
+    /// its encryption key).
     pub fn is_lasting(&self) -> bool {
         self.is_loss() || self.kind == ErrorKind::Denied
     }

@@ -281,12 +281,12 @@ impl Store {
         self.compute(&listed.key, decode).await
     }
 
-    /// Maps each archive key prefix that may hold objects of a restore point to the prefix's URL.
-    /// The restore point is stored under `prefix`, and `image` is its metadata.
+    /// Returns the URL of each key prefix under which a restore point's objects may be stored. The
+    /// restore point itself is stored under `prefix`, and `image` is its cluster metadata.
     ///
-    /// The locations in the newest restore point override those in `image`. When a cluster copies
-    /// inherited objects into its own archive, it also copies the objects of its earlier restore
-    /// points, so the newest locations are valid for those points too.
+    /// A restored cluster may later copy the objects that it inherited into its own archive. That
+    /// copy includes the objects of all its earlier restore points. So the URLs in the newest
+    /// restore point are valid for this one too, and they override the URLs in `image`.
     pub async fn locations(
         &self,
         prefix: &str,

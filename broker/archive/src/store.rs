@@ -506,8 +506,9 @@ impl Store {
         }
     }
 
-    /// If `key` is inherited from another cluster's archive, returns the URL to read it from, and
-    /// the `archive.source.*` settings if they apply to that URL.
+    /// Returns the URL from which to read `key`, if this cluster inherited the key from another
+    /// cluster's archive. The second value is the `archive.source.*` settings, if they apply to
+    /// that URL.
     fn source_of(&self, key: &str) -> Option<(String, Option<&ArchiveConfig>)> {
         let is_inherited = !self.owns(key);
         let locations = self.shared.locations.lock();
@@ -552,10 +553,11 @@ impl Store {
 
 type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
 
-/// Rewrites `url` after its source archive has moved to `root`.
+/// Returns the new form of `url` after the archive that contains it has moved to `root`.
 ///
-/// An earlier cluster keeps its copies of inherited objects under `CLUSTER_ID/QUORUM_ID/inherited`.
-/// If `url` has such a suffix, the result keeps the suffix.
+/// The result is normally just `root`. If `url` ends in `CLUSTER_ID/QUORUM_ID/inherited`, that
+/// suffix is appended to `root`. A restored cluster keeps its copies of inherited objects under
+/// such a path.
 fn relocated(url: &str, root: &str) -> String {
     let copies = url.rmatch_indices('/').nth(2);
     match copies.filter(|_| url.ends_with("/inherited")) {

@@ -25,7 +25,8 @@ pub(crate) fn wait_until_released(path: &Path, mut sleep: impl FnMut(Duration)) 
             Ok(()) => return log.unlock(),
             Err(TryLockError::Error(error)) => return Err(error),
             Err(TryLockError::WouldBlock) if waited >= TIMEOUT => {
-                // The first words are those of sled's own error, which applications may look for.
+                // Start the message with the same words as sled's own error, because applications
+                // may match on that text.
                 return Err(io::Error::other(format!(
                     "could not acquire lock on {}: it is already open, in this process or another",
                     path.display()

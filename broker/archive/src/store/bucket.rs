@@ -85,8 +85,8 @@ impl Bucket {
         (path.is_absolute() && self.memory.is_none()).then_some(path)
     }
 
-    /// Whether the next upload has a checksum header. The value flips whenever the store refuses an
-    /// upload and the header, or its absence, may be the reason.
+    /// Returns whether the next upload gets a checksum header. If the store refuses an upload with
+    /// an error that may be about this header, the setting is switched to its opposite.
     pub fn sends_checksums(&self) -> bool {
         self.sends_checksums.load(Ordering::Relaxed)
     }

@@ -55,8 +55,8 @@ pub fn of_request(operation: Operation, error: &(dyn Error + 'static)) -> Cause 
     }
 }
 
-/// Whether the store may have refused a request for having a checksum header, or for lacking one.
-/// Servers do not agree on an error code for either case.
+/// Returns `true` if `error` could mean that the store either requires or rejects checksum headers.
+/// This is a guess, because servers use different error codes for these cases.
 pub fn may_concern_checksums(error: &(dyn Error + 'static)) -> bool {
     response(error).is_some_and(|(status, code)| {
         let kind = classify_response(status, code).kind;

@@ -165,8 +165,8 @@ async fn parts_have_equal_sizes_and_a_failed_or_dropped_upload_is_aborted() {
 
 #[tokio::test]
 async fn checksums_are_sent_unless_the_store_refuses_them() {
-    // Each row says whether the store demands the checksum header (or else refuses it), and how
-    // many requests it takes to upload two objects.
+    // If `demands` is true, the mock store requires the checksum header. Otherwise it rejects the
+    // header. `requests` is the expected number of requests for uploading two objects.
     for (demands, requests) in [(true, 2), (false, 3)] {
         let (store, received) = serve(move |request| match request.ends_with("checksum") {
             has_header if has_header == demands => (200, String::new()),

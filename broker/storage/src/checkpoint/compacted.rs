@@ -71,9 +71,9 @@ pub(crate) fn mark_stale<D: Dir>(dir: &D, segments: &mut [Segment<D>]) -> io::Re
 /// Detects a backup that was copied over a newer log, and marks the closed segments below
 /// `closed_at` as possibly stale.
 ///
-/// `closed_at` is the log end that a clean shutdown recorded. If the active segment begins after
-/// that offset, the recorded state must come from a backup. The stored list of segments then
-/// describes the backup too.
+/// `closed_at` is the log end offset that a clean shutdown recorded. The active segment cannot
+/// begin after that offset, unless the shutdown record comes from an older backup. In that case the
+/// stored list of compacted segments comes from the backup too, and cannot be trusted.
 pub(crate) fn mark_overwritten<D: Dir>(
     dir: &D,
     segments: &mut [Segment<D>],

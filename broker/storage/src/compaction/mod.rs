@@ -159,9 +159,11 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Sets the time from which new delete horizons (the deadlines for removing tombstones and
-    /// markers) are counted. `time` must not come from a clock that is behind: a horizon is stored
-    /// in its batch, and would then expire too early.
+    /// Sets the time from which new delete horizons are counted. A delete horizon is the deadline
+    /// for removing a batch's tombstones and transaction markers.
+    ///
+    /// `time` must not come from a clock that is behind. The horizon is stored in the batch, so the
+    /// tombstones would be removed too early even after the clock is corrected.
     #[must_use]
     pub fn with_horizons_from(mut self, time: Timestamp) -> Self {
         self.horizons_from = time;

@@ -312,8 +312,8 @@ fn a_log_knows_how_far_it_may_have_lost_tombstones() {
     assert_eq!(open(&dir, known).0.purged(), known.high_watermark);
 }
 
-/// Compaction merges several segments into one. If the log's directory is then copied over an older
-/// copy, that copy has both the merged segment and the old segments.
+/// Compaction merges several segments into one. If the log's directory is then copied on top of an
+/// older backup, the result contains both the merged segment and the segments that it replaced.
 #[test]
 fn segments_that_linger_beside_their_merged_one_are_set_aside() {
     let dir = SimDir::new(1);

@@ -58,8 +58,8 @@ impl Disk {
     }
 }
 
-/// The parent log directory of a [pinned](Dir::pinned_in) directory. A pinned directory is created
-/// again if it vanishes. `None` once the directory is unpinned.
+/// The log directory in which a [pinned](Dir::pinned_in) directory is created again if it vanishes.
+/// Holds `None` after the directory has been unpinned.
 type Parent = Mutex<Option<Arc<dyn Directory>>>;
 
 /// A type-erased open file.
@@ -229,9 +229,9 @@ impl AnyDir {
         Some(self.activity().shortage.enable())
     }
 
-    /// Notes that the node has read what it needs to start. From now on, a failed read is retried
-    /// without the startup delay, so that the failure is reported promptly and another replica can
-    /// lead.
+    /// Notes that the node has finished starting. During startup, a failed read is retried after a
+    /// delay. From now on there is no delay, so that a failure is reported promptly and another
+    /// replica can take over.
     pub fn finish_recovery(&self) {
         self.activity().shortage.finish_recovery();
     }

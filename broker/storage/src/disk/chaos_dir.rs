@@ -608,8 +608,8 @@ impl Dir for ChaosDir {
 
     fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
         match self.chaos {
-            // Link and then remove, because the journal that simulates power loss can undo only
-            // changes within one directory.
+            // Move the file in two steps: link it into `to`, and then remove it here. The
+            // simulation of a power loss can only undo steps that change a single directory.
             Some(_) => self.link(name, to, name).and_then(|()| self.remove(name)),
             None => self.real.move_to(name, &to.real),
         }

@@ -268,8 +268,8 @@ impl RealDir {
 
     fn sync_names(&self, path: &Path) -> io::Result<()> {
         let dir = self.files.retry_on_shortage(|| File::open(path))?;
-        // Drop the errno, so that a failed sync is not mistaken for a resource shortage and
-        // repeated.
+        // Wrap the error to hide its errno. Callers retry an operation whose errno shows a lack of
+        // memory or space, but a failed sync must never be retried.
         dir.sync_all()
             .map_err(|cause| io::Error::new(cause.kind(), cause))
     }

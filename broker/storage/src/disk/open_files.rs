@@ -385,7 +385,8 @@ impl CachedFile {
         });
         changed.map_err(|error| match is_removed(&error) {
             // The broker never writes to a file that it has deleted, so something else removed this
-            // file. A read would report this as damage, but a write must report a disk failure.
+            // file. For a read, a removed file counts only as damage to one log. A failed write
+            // must count as a disk failure, so convert the error to an ordinary I/O error.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

@@ -129,9 +129,11 @@ mod tests {
 
     #[test]
     fn an_operation_is_repeated_while_a_shortage_explains_its_failure() {
-        // Each row has the error, how many attempts fail with it, whether the node is running (not
-        // starting or stopping), whether the operation waits for space, and whether it finally
-        // succeeds.
+        // Each row is `(error, failures, is_running, waits_for_space, succeeds)`.
+        // - The operation fails `failures` times with `error`, and would then succeed.
+        // - `is_running` is false while the node is starting or stopping.
+        // - `waits_for_space` says whether the operation is retried on a full disk.
+        // - `succeeds` is the expected outcome.
         let rows = [
             (Errno::MFILE, 17_000, true, false, true),
             (Errno::MFILE, 19_000, true, false, false),

@@ -138,8 +138,8 @@ struct Disk {
     failed_syncs: u64,
     failing_writes: u32,
     full: bool,
-    /// Set while a lack of file descriptors is simulated: how many attempts to open a file have
-    /// failed since the last success.
+    /// The number of attempts to open a file that have failed since the last successful one. `None`
+    /// unless the disk is simulating a lack of file descriptors.
     refused_opens: Option<u64>,
     passing: Option<Passing>,
     has_hard_links: bool,
@@ -576,9 +576,11 @@ impl SimDir {
         disk.passing = None;
     }
 
-    /// Makes opening or creating a file fail with `EMFILE`, until [`Self::clear_faults`]. Simulated
-    /// time stands still while a thread waits, so each such operation succeeds after as many
-    /// attempts as a real one makes in 2.5 s.
+    /// Simulates a lack of file descriptors until [`Self::clear_faults`]. Opening or creating a
+    /// file then fails repeatedly with `EMFILE` before it succeeds.
+    ///
+    /// The shortage is measured in attempts, because simulated time stands still while a thread
+    /// waits. Each operation fails as many times as it would be retried in 2.5 s on a real disk.
     pub fn run_out_of_descriptors(&self) {
         self.disk.lock().refused_opens = Some(0);
     }

@@ -73,9 +73,13 @@ impl<D: Dir> Log<D> {
         plan
     }
 
-    /// Rolls the active segment if it is older than `max.compaction.lag.ms`, holds expired
-    /// tombstones or is large on a full disk, and returns whether it did. The active segment is
-    /// never compacted, and otherwise only an append would roll it.
+    /// Rolls the active segment so that its records can be compacted, and returns whether it did.
+    /// Compaction skips the active segment, and a log without appends would never roll it.
+    ///
+    /// The segment is rolled in any of these cases:
+    /// - Its first record is older than `max.compaction.lag.ms`.
+    /// - It holds expired tombstones.
+    /// - It is large, and the disk is full.
     ///
     /// # Errors
     /// `Storage`.

@@ -189,8 +189,9 @@ impl<D: Dir> Log<D> {
         ranges
     }
 
-    /// Returns the first damaged offset at which retention must stop and wait for a repair.
-    /// Unreadable blocks do not count, because they may be retried for minutes.
+    /// Returns the first damaged offset at which retention must stop and wait for a repair. Damage
+    /// from unreadable disk blocks is ignored. The broker may retry such blocks for minutes, and
+    /// retention must not wait that long.
     pub(super) fn retention_limit(&self) -> Option<Offset> {
         let is_unreadable = |offset: &Offset| {
             let segment = self.segments.from(*offset).first();

@@ -222,10 +222,10 @@ impl<D: Dir> Log<D> {
 
     /// Returns how many closed segments are past retention, and what they hold. Changes nothing.
     pub fn expired(&self, now: Now, high_watermark: Offset) -> Option<(usize, Deletion)> {
-        // A damaged segment's age is uncertain, so retention normally waits for its repair.
-        // Retention does not wait if the repair may take long, for example on a full disk. It then
-        // assumes that the segment's newest record is at least as recent as the last write to the
-        // segment.
+        // The timestamps in a damaged segment are uncertain, so retention normally stops there and
+        // waits for the repair. It does not wait if the disk is full or the damage is an unreadable
+        // block. It then dates the segment by its newest known timestamp or its last write,
+        // whichever is later.
         let damaged_at = self.retention_limit().filter(|_| !self.is_disk_full());
         let newest = |segment: &Segment<D>| match segment.is_damaged() {
             true => segment.newest().max(Some(segment.written())),

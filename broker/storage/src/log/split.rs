@@ -180,8 +180,8 @@ impl<D: Dir> Log<D> {
     }
 }
 
-/// Cuts the segment's indexes at `end`. Older releases would treat an index entry beyond the next
-/// segment's base offset as corruption.
+/// Removes the segment's index entries from `end` on. Those entries refer to batches that move to
+/// the next segment, and older releases would treat them as corruption.
 fn shorten_indexes<D: Dir>(segment: &mut Segment<D>, end: Boundary) -> io::Result<()> {
     segment.offsets.truncate_to_size(end.position)?;
     segment.times.truncate(end.offset)?;

@@ -6,7 +6,7 @@ use crate::{AnyDir, Space};
 
 const MAX_BYTES: u64 = 400;
 
-/// Returns `false` if the disk failed.
+/// Splits every closed segment that is larger than `MAX_BYTES`. Returns `false` if the disk failed.
 fn split_all(log: &mut Log<SimDir>) -> bool {
     let mut from = Offset::ZERO;
     while let Some(mut split) = log.plan_split(from..log.end_offset(), MAX_BYTES) {

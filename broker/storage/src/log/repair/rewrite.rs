@@ -242,9 +242,9 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 0,
             )?;
             plan.dir.sync()?;
-            // The writes above show that the disk works now. If the disk was failing all reads
-            // during the scan for damage, the batches may be readable again, so check before
-            // declaring them lost.
+            // Read the damaged range once more before declaring its batches lost. The disk may have
+            // been failing all reads when the damage was found, and the writes above show that it
+            // works now.
             let mut scan = Scan::new(&*plan.source.log, hole.start.position, hole.end.position);
             let readable = visit_valid(&mut scan, hole.offsets(), |_| Ok(ControlFlow::Break(())))?;
             if readable.offset > hole.start.offset {

@@ -17,7 +17,8 @@ use crate::{PassingError, ReadError};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// A simulated disk stops retrying an operation before this many attempts in a row have failed.
+/// A number of consecutive failures that is too high to wait out. The retries on a simulated disk
+/// give up earlier, so the operation fails.
 const TOO_LONG: u64 = 60;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -339,8 +340,8 @@ fn set_aside_offsets(broker: &Broker) -> Vec<i64> {
     offsets
 }
 
-/// Runs the `Life` scenario once for each disk operation that `error` can hit. Each run fails
-/// `attempts` consecutive attempts, starting at that operation.
+/// Runs the `Life` scenario many times, once for each of its disk operations that can fail with
+/// `error`. In each run, the error starts at that operation and occurs `attempts` times in a row.
 fn at_each_operation(error: PassingError, attempts: u64) {
     let (disk, mut life) = (formatted(), Life::default());
     disk.fail_attempts(error, 0..0);
