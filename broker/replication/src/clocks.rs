@@ -16,9 +16,12 @@ use kuorum_protocol::{Monotonic, Now};
 /// new time.
 pub const JUMP_DELAY: Duration = Duration::from_secs(6 * 3600);
 
-/// Returns the wall-clock time that a majority of the `voters` (the controllers) agree with,
-/// preferring this machine's time, `own`. A single controller never overrules this machine's clock,
-/// because an error in that controller's clock would spread to every broker.
+/// Returns a wall clock that agrees with a majority of the controllers, if there is one. `voters`
+/// is the total number of controllers. This machine's clock, `own`, is tried first, and then each
+/// controller's clock.
+///
+/// If the cluster has only one controller, only `own` is tried. Otherwise an error in that
+/// controller's clock would spread to every broker.
 #[must_use]
 pub fn confirmed(
     own: WallOrigin,
@@ -36,7 +39,8 @@ pub fn confirmed(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiryClock {
     origin: WallOrigin,
-    /// A later time that the controllers have confirmed, and when this clock may switch to it.
+    /// A pending forward jump: the later wall clock that the controllers have confirmed, and the
+    /// monotonic time at which this clock may switch to it.
     next: Option<(WallOrigin, Monotonic)>,
 }
 
@@ -111,7 +115,8 @@ impl ExpiryClock {
         }
     }
 
-    /// Reverses [`Self::to_report`] for a report that was requested at `monotonic`.
+    /// Rebuilds another broker's expiry clock from its `report` (see [`Self::to_report`]).
+    /// `monotonic` is the local time at which the report was requested.
     #[must_use]
     pub fn from_report(report: ExpiryTime, monotonic: Monotonic) -> Self {
         let origin = |wall| WallOrigin::of(Now { monotonic, wall });
@@ -161,8 +166,8 @@ mod tests {
 
     #[test]
     fn a_later_time_is_taken_after_six_hours() {
-        // Each step has the hour at which it happens, how many seconds ahead the controllers'
-        // clocks are, and how many seconds ahead the expiry clock should then be.
+        // A step is `(hour, confirmed, expected)`. At `hour`, the controllers confirm a clock that
+        // is `confirmed` seconds ahead. The expiry clock should then be `expected` seconds ahead.
         type Step = (u64, i64, i64);
         let rows: [(_, &[Step]); 7] = [
             ("drift", &[(1, 50, 50), (2, 100, 100), (3, 70, 70)]),

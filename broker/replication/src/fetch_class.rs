@@ -1,17 +1,18 @@
 //! Decides which follower replicas use a separate fetcher for bulk traffic, so that small writes
 //! never share a fetch response with large transfers.
 //!
-//! The rule looks at the size of batches, not only of responses: a slow fetcher makes every
-//! response larger, so a busy partition of small writes would never leave the bulk fetcher.
+//! A partition counts as bulk traffic only if its batches are large too, and not just its
+//! responses. On the slower bulk fetcher, small writes pile up into large responses. If only the
+//! response size counted, a busy partition of small writes could never leave that fetcher.
 
 use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
 
-/// A partition's data in a fetch response counts as large from this size on. Such data is too large
-/// for the log directory's write-ahead journal.
+/// The minimum size at which one partition's data in a fetch response counts as large. Data of this
+/// size is too large for the log directory's write-ahead journal.
 const LARGE_RESPONSE_BYTES: u64 = 64 * 1024;
-/// A batch counts as large from this size on, which is half of the Java producer's default
+/// The minimum size at which a batch counts as large. This is half of the Java producer's default
 /// `batch.size`.
 const LARGE_BATCH_BYTES: usize = 8 * 1024;
 /// How long a follower stays with a bulk fetcher after its last large response.
@@ -29,8 +30,8 @@ pub enum FetchClass {
 pub struct ResponseSize {
     pub bytes: u64,
     pub first_batch_bytes: usize,
-    /// A lower bound on the bytes that the follower lacked before the response. Zero if the
-    /// follower now has all committed records.
+    /// An estimate, never too high, of how many bytes the follower was behind before this response.
+    /// It is zero if the follower now has all committed records.
     pub backlog_bytes: u64,
 }
 
@@ -77,8 +78,10 @@ mod tests {
 
     #[test]
     fn a_follower_changes_its_fetcher_rarely() {
-        // Each row has one letter per fetch response, four seconds apart, and the fetch class after
-        // each response (`B` for bulk, `.` for small).
+        // Each letter of `responses` stands for one fetch response. The `match` below gives the
+        // sizes for each letter. The responses arrive four seconds apart.
+        //
+        // `classes` has the expected fetch class after each response: `B` for bulk, `.` for small.
         for (name, responses, classes) in [
             ("small writes", "ss-s", "...."),
             ("many small writes at once", "mmm", "..."),

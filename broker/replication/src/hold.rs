@@ -23,8 +23,8 @@ pub const OUTAGE_WAIT: Duration = Duration::from_secs(5);
 /// Once `acks=1` writes have been delayed for this long, the broker refuses them. This exceeds
 /// [`OUTAGE_WAIT`], so that an outage of the controllers causes no refused writes.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(6);
-/// How often [`Holds::tick`] is due while the broker's session with the controller may have
-/// expired.
+/// The interval between calls of [`Holds::tick`] while the broker's session with the controller may
+/// have expired.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// A gap longer than this between two calls of `tick` means that the process was paused, and could
 /// not contact a controller.
@@ -73,8 +73,8 @@ struct Planned {
 }
 
 impl Holds {
-    /// Returns when the broker began to delay a partition's `acks=1` writes, or `None` if they may
-    /// be appended now.
+    /// Returns the time at which the broker began to delay a partition's `acks=1` writes, or `None`
+    /// if they may be appended now.
     #[must_use]
     pub fn held_since(&self, key: Key, now: Monotonic) -> Option<Monotonic> {
         let planned = (self.planned.get(&key)).filter(|_| self.session != Session::Outage);
@@ -103,8 +103,9 @@ impl Holds {
             };
             return;
         };
-        // Only a "fenced" reply makes writes wait for the metadata. The controller unfences a
-        // broker only after the broker has applied the metadata change that fenced it.
+        // A fenced broker may have lost its leaderships, so delay `acks=1` writes until the
+        // replicas have applied the metadata that says so. Other replies need no such wait: the
+        // controller unfences a broker only after the broker has applied that metadata.
         if reply.fenced {
             let since = self.in_doubt_since(now).unwrap_or(now);
             self.fenced = Some((request.metadata_offset, since));
@@ -172,7 +173,8 @@ impl Holds {
         true
     }
 
-    /// Returns when [`Self::tick`] is due, unless a heartbeat reply arrives first.
+    /// Returns the time at which [`Self::tick`] must next be called, or `None` if no call is
+    /// needed. A heartbeat reply can change this time.
     #[must_use]
     pub fn next_tick(&self) -> Option<Monotonic> {
         match self.session {

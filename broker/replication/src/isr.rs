@@ -120,9 +120,10 @@ pub struct IsrProposal {
     /// The leader's recovery state after an unclean election (KIP-704). It is always `Recovered`,
     /// because a leader proposes ISR changes only once its log is usable.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Set to the high watermark if the leader is stalled, which means that no follower receives
-    /// its records. The controller may then replace the leader. After replacing one stalled leader,
-    /// the controller replaces another only if records have been committed in between.
+    /// The leader's high watermark if the leader is stalled, and otherwise `None`. A leader is
+    /// stalled if no follower receives its records, and the controller may then replace it. The
+    /// controller uses the offset to avoid endless elections: it replaces a second stalled leader
+    /// only if records were committed since the first.
     pub stalled_at: Option<Offset>,
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
 
-/// Why no in-sync follower keeps up.
+/// The reason why all of a leader's in-sync followers are lagging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LagCause {
     /// Records have waited for `replica.lag.time.max.ms`, and no follower's offset has advanced.
     Stall,
-    /// A follower has advanced although it lags.
+    /// A follower is still receiving records, but too slowly to catch up.
     Overload,
     /// Neither a stall nor an overload is evident yet. A follower can begin to lag before records
     /// have waited for `replica.lag.time.max.ms`.

@@ -34,8 +34,9 @@ impl Avro {
     }
 
     pub(crate) fn decode(&self, bytes: &[u8], json: &mut Json<'_>) -> Written {
-        // Confluent's Java serializer omits the length if the whole schema is `bytes`. Other
-        // serializers write the length if the schema has a logical type.
+        // Avro normally writes a length before `bytes`. If the whole schema is `bytes`, Confluent's
+        // Java serializer omits that length. Other serializers still write it if the schema has a
+        // logical type. So check whether the data seems to start with its own length.
         let mut input = Input(bytes);
         let has_length = input
             .zigzag()

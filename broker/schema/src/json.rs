@@ -32,8 +32,9 @@ impl<'a> Json<'a> {
         Self { out, left }
     }
 
-    /// Calls `write` with `false`. If the JSON is too large, discards it and calls `write` with
-    /// `true`, which asks for a shorter form.
+    /// Runs `write` to produce the JSON in its full form. If that form is too large, discards it
+    /// and runs `write` again for a shorter form. The `bool` argument of `write` is `true` for the
+    /// shorter form.
     pub(crate) fn or_shorter(
         &mut self,
         mut write: impl FnMut(&mut Self, bool) -> Written,

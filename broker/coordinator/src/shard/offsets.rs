@@ -265,8 +265,9 @@ impl<T> Shard<T> {
         self.settings.offsets_retention = retention;
     }
 
-    /// Limits offset expiry to the offsets whose retention had ended by `time`. The caller passes
-    /// the last time at which the retention settings were known to be current.
+    /// Stops offsets from expiring unless their retention had already ended at `time`. The caller
+    /// passes the last time at which it knew that its retention settings were current, so that
+    /// outdated settings cannot expire an offset.
     pub fn expire_only_until(&mut self, time: Timestamp) {
         self.expires_until = time;
     }

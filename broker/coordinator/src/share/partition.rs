@@ -52,8 +52,9 @@ pub struct SharePartition {
     /// Per-member limits on the number of locked records. A member gets a limit only in a
     /// key-ordered group, and only after one of its locks has expired.
     member_limits: BTreeMap<Arc<str>, usize>,
-    /// The number of polls that may still go to records that are retried beyond the delivery limit.
-    /// At zero, the next poll goes to ordinary records.
+    /// Records that are retried beyond the delivery limit take turns with ordinary records. This
+    /// field counts how many more polls the retried records may use before the ordinary records get
+    /// a poll.
     retry_polls: u8,
     incidents: Incidents,
 }
@@ -142,7 +143,9 @@ impl SharePartition {
         let room = if self.is_ordered() {
             window - self.window.keys().count() as i64
         } else {
-            // Unlike in Kafka, finished and waiting records do not count towards the lock limit.
+            // The two limits are separate. Every unfinished record counts against the window, but
+            // only locked records count against the lock limit. Kafka counts finished and waiting
+            // records against the lock limit too.
             (window - self.window.unfinished()).min(self.free_locks() as i64)
         };
         room.max(0)

@@ -237,8 +237,8 @@ impl StateVersion {
 }
 
 impl StoredState {
-    /// Whether any record must still be dead-lettered, either now or when retention reaches a
-    /// blocked record.
+    /// Returns whether any record has yet to be written to the dead-letter topic. This includes
+    /// blocked records, which are written there when retention is about to delete them.
     pub fn owes_letters(&self, settings: &ShareSettings) -> bool {
         self.ranges.iter().any(|range| {
             let blocks = range.state == DeliveryState::Blocked || range.is_retrying(settings);

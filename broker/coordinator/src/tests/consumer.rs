@@ -629,12 +629,12 @@ fn a_member_that_unsubscribes_while_it_revokes_is_told_at_once() {
     );
 }
 
-/// The first member is assigned all four partitions, and then a second member joins.
+/// Member `a` is assigned all four partitions, and then member `b` joins. In each row:
+/// - `steps` lists what `a` does next.
+/// - `assigned` is the number of partitions in the last assignment that `a` receives.
+/// - `is_released` says whether `b` gets its two partitions.
 ///
-/// Columns: the steps that follow, the size of the first member's last assignment, and whether the
-/// second member gets its two partitions.
-///
-/// Steps: `beat` is a heartbeat that does not list owned partitions. `none`, `half` and `all` are
+/// The step `beat` is a heartbeat that does not list owned partitions. `none`, `half` and `all` are
 /// heartbeats that list zero, two and four partitions. `!` marks a full heartbeat.
 #[test]
 fn a_report_releases_only_partitions_that_the_member_can_no_longer_take() {

@@ -276,7 +276,8 @@ fn members_that_take_partitions_late_never_share_one_and_are_not_fenced() {
             run.step(event);
             run.check(&events);
         }
-        // A member that has missed two epochs is fenced by its next heartbeat.
+        // The events above may have made a member miss two epochs, and its next heartbeat is then
+        // rightly fenced. Run one round first, so that only later fencing counts as a failure.
         run.round(&events);
         let fenced = |run: &Run| -> usize { run.clients.iter().map(|client| client.fenced).sum() };
         let before = fenced(&run);

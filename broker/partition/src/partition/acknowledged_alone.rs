@@ -45,8 +45,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Salvages (copies aside) the records that this replica may have to truncate after its
-    /// restart. The time limit counts from `now`, when the shutdown began to close logs.
+    /// Copies aside the uncommitted records that this replica acknowledged with `acks=1`, because
+    /// it may have to truncate them after the restart. `now` is the time at which the shutdown
+    /// began to close logs. The time limit for copying counts from then.
     ///
     /// # Errors
     /// `Storage`.

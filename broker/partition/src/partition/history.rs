@@ -57,9 +57,9 @@ impl<D: Dir, T> Partition<D, T> {
                 && batch.leader_epoch() <= self.known.leader_epoch
                 && (batch.base_offset()..batch.next_offset()).contains(&from)
         }) else {
-            // There is no batch to compare. A follower whose disk is full is sent no records, but
-            // must still learn the leader's log start, so that it can delete segments and free
-            // space.
+            // The response has no batch to compare. This happens, for example, when this follower's
+            // disk is full. Still adopt the leader's log start, so that the follower can delete old
+            // segments and free space.
             self.leaders_high_watermark = Some(fetched.high_watermark);
             return self.learn_log_start(fetched.log_start, now, fx);
         };

@@ -58,8 +58,9 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Returns the log end offset that a follower must reach to take over without losing `acks=1`
-    /// writes. An earlier leader may have acknowledged any of the records that were in the log when
-    /// this leader was elected.
+    /// writes. The offset covers the writes that this leader has acknowledged. It also covers all
+    /// records from before this leader's election, because an earlier leader may have acknowledged
+    /// them.
     #[cfg_attr(feature = "mutations", without(
         HandoverIgnoresEarlierLeaders => self.acknowledged_alone.min(self.log.end_offset())
     ))]

@@ -238,9 +238,11 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Stops retention at `from`, the first record that has failed in a share group and must still
-    /// be dead-lettered. If retention has run into this limit since the last call, returns the
-    /// offset up to which it would otherwise have deleted.
+    /// Keeps retention from deleting the record at `from` and all later records. `from` is the
+    /// first record that has failed in a share group and has not been dead-lettered yet.
+    ///
+    /// If this limit has held retention back since the last call, returns the offset up to which
+    /// retention wanted to delete.
     pub fn hold_retention(&mut self, from: Option<Offset>) -> Option<Offset> {
         self.retention_hold.from = from;
         self.retention_hold.wanted.take()
@@ -297,9 +299,11 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// See [`kuorum_storage::Log::begin_purge`]. A replica that has not caught up may be fetching
-    /// its whole log again, and the files of its deleted segments may hold the old log. Such a
-    /// replica therefore keeps these files, unless the disk `is_short` of space.
+    /// Starts removing the files of deleted segments. See [`kuorum_storage::Log::begin_purge`].
+    ///
+    /// Does nothing until this replica has caught up, unless the disk `is_short` of space. The
+    /// replica may have emptied its log in order to fetch it again, and these files then hold its
+    /// only copy of the old records.
     pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
         if !matches!(self.role, Role::Failed(_))
             && (is_short || self.has_caught_up())

@@ -37,8 +37,8 @@ pub enum ProducerHistory {
     NoEarlierLeader,
     /// The log has no sequence number for the producer, so it accepts any sequence number.
     Unknown,
-    /// The log has a sequence number for the producer. The value says how many of the producer's
-    /// cached batches were appended in the current leader epoch.
+    /// The log has a sequence number for the producer. The log remembers each producer's latest
+    /// batches, and the value counts those that were appended in the current leader epoch.
     WroteHere(usize),
 }
 

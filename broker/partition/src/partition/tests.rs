@@ -733,8 +733,9 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     );
 }
 
-/// An isolated leader may have been replaced. Without an error, a consumer that has read everything
-/// might never refresh its metadata and find the new leader.
+/// A leader that is cut off from the cluster may already have been replaced. A consumer that has
+/// read all of its records would just keep waiting there. So the leader marks that consumer's
+/// reads, and the resulting error makes the consumer look for the new leader.
 #[test]
 fn an_isolated_leader_marks_the_reads_of_consumers_that_have_caught_up() {
     let is_cut_off = |leader: &mut Replica, from| leader.read(consume(from)).unwrap().is_cut_off;
@@ -1168,8 +1169,11 @@ fn salvaged(replica: &Replica) -> Vec<(i64, i64, bool)> {
 
 #[test]
 fn a_deposed_leader_salvages_what_it_acknowledged_alone() {
-    // Each row has the end offset of the `acks=1` writes, the epoch of an unclean election, and the
-    // new leader's log end.
+    // - `alone` is the end offset of the writes that the old leader acknowledged with `acks=1`.
+    // - `unclean` is the epoch of an unclean election, if there was one.
+    // - `end` is the new leader's log end offset.
+    // - `expected` is the range that the old leader copies aside, in the form that `salvaged`
+    //   returns.
     for (name, alone, unclean, end, expected) in [
         ("only acks=all", 0, None, 0, None),
         ("the new leader has them", 5, None, 5, None),

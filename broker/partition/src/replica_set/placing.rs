@@ -67,8 +67,9 @@ impl<S: Shell> ReplicaSet<S> {
         here.map(|(key, _)| *key).collect()
     }
 
-    /// Whether a log directory failed before the logs of the new replicas assigned to it were
-    /// created. Applying the metadata change again assigns those replicas to another directory.
+    /// Returns `true` if a new replica is waiting for its log to be created in a directory that has
+    /// failed. The caller should then apply the metadata again, which chooses another directory for
+    /// the replica.
     pub fn has_misplaced(&self) -> bool {
         let placed = self.placed.lock();
         (placed.values()).any(|directory| self.log_dirs.failure(*directory).is_some())

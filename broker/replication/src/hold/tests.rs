@@ -19,8 +19,9 @@ enum Step {
     Fenced(i64),
     OlderReply,
     Applied(i64),
-    /// A possible next leader is found. The number is the index of the step whose heartbeat reply
-    /// began delaying the writes.
+    /// The broker finds a follower that could take over as leader. The number identifies the
+    /// request that this answers: it is the index of the `Reply` step that began to delay the
+    /// writes.
     Found(u64),
     Reported(bool),
     Held,

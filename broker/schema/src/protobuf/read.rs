@@ -7,8 +7,8 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 
 use crate::input::{Input, deeper};
 
-/// The memory limit for decoding one record. It is enough for a record of 1 MB whose nested
-/// messages have at least six bytes each.
+/// The memory limit for decoding one record. Each nested message needs memory of its own. The limit
+/// is enough for a 1 MB record that has one nested message in every six bytes.
 const MAX_MEMORY_BYTES: usize = 256 << 20;
 /// Estimates of what the library allocates.
 const MESSAGE_BYTES: usize = 1024;

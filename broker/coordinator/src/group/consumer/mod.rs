@@ -76,8 +76,11 @@ pub struct Heartbeat {
 pub struct HeartbeatResponse {
     pub member_id: String,
     pub epoch: i32,
-    /// The member's assigned partitions. Set only if they changed or are offered again, or if the
-    /// request was a full heartbeat (one that joins or resends all of the member's state).
+    /// The member's assigned partitions. They are included in three cases:
+    /// - The assignment has changed.
+    /// - The coordinator is sending the same assignment again.
+    /// - The request was a full heartbeat, which joins the group or resends all of the member's
+    ///   state.
     pub assignment: Option<Partitions>,
 }
 

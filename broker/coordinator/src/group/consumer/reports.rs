@@ -68,9 +68,9 @@ impl Reports {
         let any_exists =
             |partitions: &Partitions| partitions.keys().any(|id| topics.name(*id).is_some());
         let pending = &current.pending_revocation;
-        // The partitions pending revocation count as acknowledged if the member's last report
-        // included any of them, because the member must then have applied that assignment. Only
-        // then does a report without these partitions prove that the member has revoked them.
+        // A heartbeat can omit a partition for two reasons: the member has revoked it, or has not
+        // started to own it yet. The coordinator can rule out the second reason only if the
+        // member's previous list (`self.last`) included one of the partitions pending revocation.
         let is_unacknowledged = any_exists(pending) && common(pending, &self.last).is_empty();
         let Some(owned) = &heartbeat.owned else {
             return (is_unacknowledged && self.is_reminder_due(now)).then(|| restored(current));
@@ -84,9 +84,10 @@ impl Reports {
             return None;
         }
         let is_overdue = now.since(since) >= ACKNOWLEDGE_TIMEOUT;
-        // A client sends a full heartbeat (one with all fields set) after any error, even while it
-        // is still applying an assignment. Other heartbeats list the owned partitions only after an
-        // assignment has been applied.
+        // The member has not confirmed that it owns the pending partitions, and this list omits
+        // them. In a full heartbeat (one with all fields set), that does not prove a revocation. A
+        // client sends a full heartbeat after any error, even while it is still applying an
+        // assignment. So assign the partitions to the member again, and keep waiting.
         if is_unacknowledged && heartbeat.is_full() && !is_overdue {
             self.wait = Wait::Omitted(since);
             return Some(restored(current));
@@ -109,8 +110,11 @@ impl Reports {
     }
 
     /// Returns whether the coordinator should assign the partitions pending revocation to the
-    /// member again. Each such assignment restarts the member's rebalance timeout. So this returns
-    /// `true` only once, until a heartbeat lists the member's owned partitions again.
+    /// member again. This is due when no heartbeat has listed the member's owned partitions for
+    /// `ACKNOWLEDGE_TIMEOUT`.
+    ///
+    /// The result is `true` only once in each such period. Every new assignment restarts the
+    /// member's rebalance timeout, so repeating it would keep that timeout from expiring.
     fn is_reminder_due(&mut self, now: Monotonic) -> bool {
         match self.wait {
             Wait::None | Wait::Omitted(_) => self.wait = Wait::Silent(now),
@@ -124,7 +128,8 @@ impl Reports {
     }
 }
 
-/// Returns `current` with the partitions pending revocation assigned again.
+/// Returns a copy of `current` in which the partitions pending revocation are moved back into the
+/// assigned partitions.
 fn restored(current: &Current) -> Current {
     let mut next = current.clone();
     for (topic, partitions) in take(&mut next.pending_revocation) {

@@ -1,8 +1,11 @@
 //! The `simple` assignor of share groups.
 //!
-//! Invariant: every partition has a member, and every member whose topics have partitions has a
-//! partition. A partition has several members in only two cases: the members outnumber the
-//! partitions, and are then spread evenly, or all of the partition's members have stopped fetching.
+//! Invariants:
+//! - Every partition is assigned to at least one member.
+//! - Every member gets at least one partition, if its topics have any.
+//! - A partition has several members in only two cases. Either there are more members than
+//!   partitions, and the members are spread evenly. Or the partition's own members have stopped
+//!   fetching, and another member is added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +19,8 @@ pub const NAME: &str = "simple";
 /// A member's topics, and the partitions that it keeps as far as the balance allows.
 #[derive(Debug)]
 pub(crate) struct Subscriber<'a> {
-    /// Whether the member has stopped fetching. A stalled member keeps its partitions, so that the
-    /// brokers notice when it fetches again.
+    /// Whether the member has stopped fetching. Such a member keeps its partitions. Without them it
+    /// would have nothing to fetch, and the brokers could not see that it has recovered.
     pub is_stalled: bool,
     pub topics: BTreeSet<TopicId>,
     pub previous: &'a Partitions,

@@ -33,9 +33,10 @@ pub struct ShareGroup {
     last_heartbeats: BTreeMap<String, Monotonic>,
     /// The members that are known to have stopped fetching, although they still send heartbeats.
     pub(crate) stalled: BTreeSet<String>,
-    /// The topics whose share state has been confirmed to exist since the group was loaded or was
-    /// last empty. The group's own records do not prove that the state exists, because a restore
-    /// point can contain the records without the state.
+    /// The topics for which this group's state is known to exist in the share coordinator. The set
+    /// starts empty when the group is loaded or loses its last member. The state must be checked
+    /// because a cluster restored from an archive can have the group's records but not its share
+    /// state.
     verified: BTreeSet<TopicId>,
     /// The deadline for which the group is in its shard's timer queue.
     pub(crate) due: Option<Monotonic>,
@@ -73,8 +74,9 @@ impl ShareGroup {
         members.filter_map(|(id, value)| Some((id.as_str(), value, self.current.get(id)?)))
     }
 
-    /// Whether a member that stops fetching could leave a partition without a reader while another
-    /// member is idle.
+    /// Returns whether the group must be watched for members that stop fetching. This is needed if
+    /// the members have different assignments, or if a member has already stopped. If all members
+    /// have the same partitions, the others keep reading them anyway.
     pub fn has_divided_partitions(&self) -> bool {
         let mut assignments = self.current.values().map(|current| &current.assigned);
         let first = assignments.next();

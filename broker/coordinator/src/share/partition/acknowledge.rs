@@ -56,8 +56,10 @@ impl SharePartition {
     }
 
     /// Releases the records of `member` immediately, because its client has closed the share
-    /// session. The delivery counts towards the delivery limit, because a worker that crashes
-    /// usually closes its consumer.
+    /// session.
+    ///
+    /// This counts as a failed delivery attempt. A worker that crashes on a record usually closes
+    /// its consumer as it exits, so the record would otherwise never reach the delivery limit.
     pub fn session_closed(&mut self, member: &str, now: Now) -> Ticket {
         self.tick(now);
         self.member_limits.remove(member);
@@ -139,8 +141,9 @@ impl SharePartition {
         self.lose(&ranges, Ending::Lost, late_holder, at);
     }
 
-    /// Ends deliveries that were not acknowledged. Any of the records may have crashed the worker,
-    /// so they are delivered again in polls of half the size.
+    /// Ends the delivery of the records in `ranges`, which their worker never acknowledged. One of
+    /// them may have crashed the worker. To single out that record, the next poll that includes any
+    /// of them is limited to half as many records.
     fn lose(
         &mut self,
         ranges: &[(Offset, Offset)],

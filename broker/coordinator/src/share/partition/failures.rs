@@ -78,9 +78,11 @@ impl SharePartition {
         resolved
     }
 
-    /// Returns the offset of the first failed record that must still be dead-lettered. Retention
-    /// must keep that record. If writes to the dead-letter topic are failing (`letters_fail`), only
-    /// the blocked records count, and not the records that are already queued for writing.
+    /// Returns the offset of the first failed record that retention must keep, because the record
+    /// has not been written to the dead-letter topic yet.
+    ///
+    /// `letters_fail` says that writes to the dead-letter topic are failing. In that case the
+    /// records that are queued for such a write are ignored, and only the blocked records are kept.
     pub fn retention_hold(&self, letters_fail: bool) -> Option<Offset> {
         self.settings.dead_letter_topic.as_ref()?;
         let blocked = self

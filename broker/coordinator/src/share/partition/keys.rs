@@ -17,8 +17,8 @@ pub(super) struct Keys {
     pauses: BTreeMap<Arc<str>, Pause>,
 }
 
-/// A set of keys whose delivery is paused, because one member may still have to process a duplicate
-/// record with one of these keys.
+/// The record keys whose delivery is paused because of one member. That member has received a
+/// record of each key twice, and may not have processed the second copy yet.
 #[derive(Debug, Default)]
 struct Pause {
     keys: BTreeSet<KeyHash>,
@@ -97,7 +97,8 @@ impl Keys {
         })
     }
 
-    /// Returns when the next pause of keys ends, and the member that caused the pause.
+    /// Returns the earliest time at which paused keys resume, and the member for which those keys
+    /// were paused.
     pub fn next_resume(&self) -> Option<(Monotonic, Arc<str>)> {
         let (member, pause) = self.pauses.iter().min_by_key(|(_, pause)| pause.until)?;
         Some((pause.until, Arc::clone(member)))

@@ -10,9 +10,12 @@ use super::span::Span;
 use super::types::{Acquired, Batch, Isolation, Ticket};
 use super::window::ranges_of;
 
-/// How many consecutive polls may be used for records that are retried beyond the delivery limit.
-/// Each such record needs a poll to itself, while one poll can carry hundreds of other records. So
-/// the retries need most of the polls to catch up after an outage.
+/// Records that are retried beyond the delivery limit take turns with ordinary records. The retried
+/// records get up to this many polls in a row.
+///
+/// They get most of the polls because each retried record is delivered alone, while one poll can
+/// carry hundreds of ordinary records. With fewer polls, they would catch up too slowly after an
+/// outage.
 const RETRY_POLLS: u8 = 4;
 
 impl SharePartition {
@@ -132,8 +135,9 @@ impl SharePartition {
         }
     }
 
-    /// Gives the next poll to ordinary records if the `released` record is being retried beyond the
-    /// delivery limit. Records that keep failing thus take at most half of a worker's polls.
+    /// Called when a worker releases the record at offset `released`. If that record is being
+    /// retried beyond the delivery limit, the next poll is given to ordinary records. So records
+    /// that keep failing use at most every second poll.
     pub(super) fn end_turn_of_retries(&mut self, released: Offset) {
         let span = self.window.get(released);
         if span.is_some_and(|span| self.window.limit().is_retrying(span)) {

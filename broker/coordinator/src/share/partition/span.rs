@@ -176,8 +176,8 @@ impl Span {
             .is_some_and(|lock| lock.connected && &*lock.member == member)
     }
 
-    /// Whether a fetch with this `isolation` may carry the last delivery attempt of these records.
-    /// Such an attempt must reach the application in a poll with no other records.
+    /// A record's last delivery attempt must reach the application in a poll with no other records.
+    /// Returns whether a fetch with this `isolation` meets that requirement for these records.
     pub fn is_isolated_by(&self, isolation: Isolation) -> bool {
         isolation == Isolation::Poll
             || (isolation == Isolation::Response && self.max_poll.is_none())
@@ -223,8 +223,9 @@ impl Span {
     pub fn release(self, ending: Ending, policy: FailurePolicy, at: Monotonic) -> Option<Self> {
         let is_at_limit = self.attempts >= policy.limit.attempts;
         let backoff = match ending {
-            // Keep retrying released records at the delivery limit. Workers release every record
-            // during an outage, and the queue must recover from that without an operator.
+            // A record that a worker has released is retried even after it reaches the delivery
+            // limit. If the workers' database is down, for example, they release every record. The
+            // queue must then resume by itself when the outage ends.
             Ending::Released if is_at_limit && policy.limit.blocks && !self.removed => {
                 match policy.backoff.is_zero() {
                     true => policy.backoff_max,

@@ -48,11 +48,13 @@ pub enum Isolation {
     /// The fetch response already has records of another partition, so the record would share its
     /// poll.
     None,
-    /// The response is empty, but the member has just started and may be in a crash loop. Another
-    /// broker may be sending the member the record that causes the crashes, and the client may
-    /// merge both responses into one poll.
+    /// The record would be alone in this response, but perhaps not in the application's poll,
+    /// because the client can merge responses from several brokers. This matters for a member that
+    /// has just started. It may be in a crash loop, and another broker may be sending it the record
+    /// that causes the crashes.
     Response,
-    /// The response is empty, and the member has been running for a while.
+    /// The record counts as alone in its poll: the response has no other records, and the member
+    /// has been running for a while.
     Poll,
 }
 

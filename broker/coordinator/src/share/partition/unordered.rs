@@ -22,8 +22,8 @@ struct Fetch<'a> {
 }
 
 impl SharePartition {
-    /// Whether `member` may call [`Self::acquire`] now. A record on its last delivery attempt must
-    /// be the only record in the member's poll.
+    /// Returns whether `member` may call [`Self::acquire`] now. The result is `false` if acquiring
+    /// could put a record on its last delivery attempt into the same poll as other records.
     pub fn may_acquire(&self, member: &str, isolation: Isolation) -> bool {
         let next = self.window.available_from(Offset::ZERO).next();
         match next.filter(|span| self.window.limit().is_last_delivery(span)) {

@@ -33,7 +33,8 @@ pub(super) struct Window {
     heads: Heads,
 }
 
-/// The oldest record of each key, if that record is available and the key is not paused.
+/// The offsets of the records that can be delivered next in a key-ordered group. Each is the oldest
+/// record of its key. A record is left out if it is not available or its key is paused.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
     /// The records that may share a poll with other records.

@@ -182,8 +182,8 @@ fn the_backoff_keeps_doubling_beyond_the_limit() {
 
 #[test]
 fn retries_and_new_records_take_turns() {
-    // Columns: how the worker acknowledges retried records, and the expected polls. In the polls,
-    // `r` delivers a retried record and `n` delivers new records.
+    // `answer` is the worker's acknowledgement for each retried record. `expected` has one letter
+    // for each poll: `r` if the poll delivers a retried record, and `n` if it delivers new records.
     for (answer, expected) in [(ACCEPT, "rrrrnrrnn"), (RELEASE, "rnrnrnrnr")] {
         let mut queue = Queue::ordered("abcdef", |settings| settings.delivery_limit = 2);
         while let [first, .., last] | [first @ last] = offsets(&queue.acquire("m", 9))[..] {
