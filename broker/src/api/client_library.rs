@@ -39,10 +39,12 @@ impl ClientLibrary {
         self == Self::Librdkafka
     }
 
-    /// Whether a later batch can reach a new leader before the producer's first batch does. The
-    /// Java client can cause this while the old leader is unresponsive. That client retries a
-    /// refused batch only after all earlier batches have completed, so one refusal restores the
-    /// order.
+    /// Returns whether this client can send a later batch to a new leader before the producer's
+    /// first batch (sequence 0) has arrived there.
+    ///
+    /// The Java client can do so while the first batch is stuck at an unresponsive old leader.
+    /// Refusing the later batch once is enough for that client, because it retries only after all
+    /// earlier batches have completed.
     pub fn overtakes_first_batch(self) -> bool {
         matches!(self, Self::Librdkafka | Self::Java)
     }
@@ -52,8 +54,8 @@ impl ClientLibrary {
 /// dead group coordinator (docs/adr/0019-a-silent-client-is-woken.md). An unknown librdkafka
 /// version counts as affected.
 pub fn may_wait_for_dead_coordinator(client: &ApiVersionsRequest) -> bool {
-    // librdkafka has reported its version only since 1.3. A lower number is therefore not
-    // librdkafka's own version, and counts as unknown.
+    // librdkafka began to send its version in 1.3. So a number below 1.3 cannot be the version of
+    // librdkafka itself. The real version is then unknown, and counts as affected.
     let unaffected = (1, 3)..(2, 10);
     ClientLibrary::of(client) == ClientLibrary::Librdkafka
         && !librdkafka_version(client).is_some_and(|version| unaffected.contains(&version))

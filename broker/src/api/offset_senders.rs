@@ -16,18 +16,19 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The shortest time that a connection must be idle before it is closed. librdkafka looks up a
-/// coordinator at most this often.
+/// The shortest idle time before the broker closes the connection of a producer that may be stuck.
+/// Closing sooner would not help, because librdkafka looks up a coordinator at most this often.
 const MIN_SILENCE: Duration = Duration::from_secs(1);
-/// The longest time that a connection may be idle before it is closed. This equals librdkafka's
-/// `reconnect.backoff.max.ms`, so reconnecting is never delayed.
+/// The longest idle time before the broker closes the connection of a producer that may be stuck.
+/// It equals librdkafka's `reconnect.backoff.max.ms`, so the client's backoff has passed by then
+/// and the client reconnects at once.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
-/// For this long after a connection opens, the broker keeps checking whether the client may be a
-/// producer that is sending offsets. This leaves enough time to load the open transactions, and to
-/// close the producer's previous connection.
+/// How long the broker keeps checking whether a new connection belongs to a producer that is
+/// sending offsets. The check can succeed only after the broker has loaded the open transactions
+/// and the producer's previous connection has closed. This duration leaves time for both.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
-/// For this long after the broker's first connection, a new connection may come from a client that
-/// was connected before the broker restarted.
+/// The period in which the clients of a restarted broker are expected to reconnect. It counts from
+/// the first connection that the broker accepts.
 const RETURN_TIME: Duration = Duration::from_secs(12);
 /// How long the result of a scan of this broker's transactions is cached. All connections share the
 /// cached result.
@@ -96,9 +97,9 @@ impl OffsetSenders {
 /// What a connection's requests show about whether its client is sending offsets to a transaction.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// The client may have sent AddOffsetsToTxn on an earlier connection, or to an earlier
-    /// coordinator. The producer id is known only if the client has sent AddPartitionsToTxn on this
-    /// connection, because a waiting producer does not otherwise identify itself.
+    /// The broker cannot tell whether the client is sending offsets. The client may have sent
+    /// AddOffsetsToTxn on an earlier connection, or to an earlier coordinator. The value is the
+    /// producer id, if the client has revealed it in an AddPartitionsToTxn on this connection.
     Unknown(Option<ProducerId>),
     /// The client has sent AddOffsetsToTxn, and no EndTxn since.
     Sending,
@@ -181,8 +182,9 @@ impl OffsetSender {
                 sleep(MIN_SILENCE).await;
                 if arrived.load(Relaxed) {
                     // The offsets have reached the group coordinator, so the application is
-                    // probably just slow. Wait longer, unless a broker leaves the cluster, because
-                    // the TxnOffsetCommit response may then be lost.
+                    // probably just slow. Wait longer. Stop waiting if a broker leaves the cluster:
+                    // it may have been the group coordinator, and its TxnOffsetCommit response may
+                    // be lost.
                     let mut departures = self.departures.clone();
                     let rest = MAX_SILENCE.saturating_sub(MIN_SILENCE);
                     let _ = timeout(rest, departures.changed()).await;
@@ -194,10 +196,11 @@ impl OffsetSender {
                     sleep(MIN_SILENCE).await;
                     if let Some(silence) = self.all.disconnected_silence(producer, &scan) {
                         // Wait for as long as the transaction has already been unchanged, so that
-                        // the interval between disconnections doubles each time. Then close the
-                        // connection without scanning again. If the coordinator had moved
-                        // meanwhile, a new scan would find nothing and the client would stay
-                        // connected here.
+                        // the interval between disconnections doubles each time.
+                        //
+                        // Do not check the transaction again after the wait. Its coordinator may
+                        // move to another broker meanwhile. A second check would then miss the
+                        // transaction, and leave the stuck client connected here.
                         return sleep_until(idle_since + silence.min(MAX_SILENCE)).await;
                     }
                     // The client may be a producer that missed a coordinator failover and has
@@ -291,11 +294,11 @@ mod tests {
         }
     }
 
-    /// Each row has three columns.
-    ///
-    /// The first lists the steps, where `+` marks a step on another connection. The second says for
-    /// how many seconds the producer's transaction has been unchanged. The third says after how
-    /// many seconds the connection should be closed.
+    /// In each row:
+    /// - `steps` lists the requests and events. A `+` marks a step on another connection.
+    /// - `silent` is the number of seconds for which the producer's transaction has been unchanged.
+    /// - `expected` is the number of seconds until the connection is closed, or `None` if it stays
+    ///   open.
     #[tokio::test(start_paused = true)]
     async fn only_a_connection_that_may_wait_for_a_group_coordinator_is_closed() {
         for (steps, silent, expected) in [

@@ -51,8 +51,9 @@ impl Redirects {
 mod tests {
     use super::*;
 
-    /// Columns: the times at which fetches begin, and the times of the fetches that are redirected,
-    /// in milliseconds.
+    /// Each row is `(fetches, expected)`. `fetches` lists the start time of each fetch, in
+    /// milliseconds. `expected` lists the start times of the fetches that may be redirected to
+    /// another leader.
     #[test]
     fn redirects_are_spaced_and_never_consecutive() {
         let rows: [(&[u64], &[u64]); 3] = [

@@ -21,12 +21,13 @@ use parking_lot::Mutex;
 /// Entries remain when a leader moves, so all are dropped at this count.
 const MAX_ENTRIES: usize = 100_000;
 
-/// librdkafka may retry a batch at least this many times before the broker reports the batch's
-/// sequence gap. A time limit alone is not enough, because it can run out while the client is
-/// paused.
+/// The broker first answers a sequence gap from librdkafka with a retriable error, because the
+/// missing batch may still arrive. It allows at least this many retries before it reports the gap.
+/// A time limit alone is not enough, because it can run out while the client is paused.
 pub const GAP_RETRIES: u8 = 10;
-/// librdkafka may retry a batch for at least this long before the broker reports the batch's
-/// sequence gap. A retry count alone is not enough, because the client's backoff may be short.
+/// The minimum time for which the broker answers a sequence gap from librdkafka with a retriable
+/// error, before it reports the gap. A retry count alone is not enough, because a client with a
+/// short backoff uses up its retries quickly.
 const GAP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// A partition as the request names it, because the broker may not know its topic yet.
@@ -87,7 +88,8 @@ pub enum Order {
 struct Refusal {
     /// The sequence number of the latest refused batch, if the producer will send that batch again.
     retriable: Option<Sequence>,
-    /// Whether a batch has been rejected for good, which leaves a gap that the producer cannot fill.
+    /// Whether a batch was refused with a non-retriable error. The producer will not resend that
+    /// batch, so the gap in its sequence numbers is permanent.
     has_rejected: bool,
     /// How many times a sequence gap has been answered with a retriable error.
     gaps: u8,

@@ -37,7 +37,8 @@ pub struct ShareSession {
 #[derive(Debug, Default)]
 struct State {
     next_epoch: i32,
-    /// When the last fetch ended. During a fetch, this is that fetch's deadline.
+    /// The time at which the session's last fetch ended. While a fetch is running, this holds the
+    /// fetch's deadline instead.
     fetched_until: Option<Instant>,
     partitions: BTreeMap<Key, Slot>,
     /// The ordered share-partitions in which the member may hold locks, and until when.

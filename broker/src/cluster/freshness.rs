@@ -12,7 +12,8 @@ use tracing::info;
 use super::controller_client::ControllerClient;
 use super::metadata_cache::MetadataCache;
 
-/// The timeout for the controller's response, and separately for applying the missing metadata.
+/// The timeout for each of the two steps of a confirmation: getting the controller's response, and
+/// applying the missing metadata.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares this broker's metadata with the active controller's.
@@ -39,8 +40,8 @@ impl Freshness {
     }
 
     async fn catch_up(&self) -> Result<(), String> {
-        // A deposed controller cannot give a stale answer: only the holder of the quorum's lease
-        // responds.
+        // This response is always current. A controller answers only while it holds the quorum's
+        // leader lease, so a deposed controller does not answer.
         let quorum = self.controllers.describe_quorum(TIMEOUT).await;
         let last = quorum.map_err(|error| error.to_string())?.high_watermark - 1;
         let mut applied = self.metadata.subscribe();

@@ -119,9 +119,9 @@ fn as_partition(error: ErrorCode) -> ErrorCode {
 }
 
 impl Coordinators<Groups> {
-    /// Commits offsets in a transaction, once `is_open` confirms that the transaction is open and
-    /// includes the offsets partition. If a commit or abort marker arrives during that check, the
-    /// transaction may have ended and the offsets are refused.
+    /// Commits offsets as part of a transaction. First, `is_open` must confirm that the transaction
+    /// is open and includes the offsets partition. If a commit or abort marker arrives during that
+    /// check, the offsets are refused, because the transaction may have ended.
     ///
     /// # Errors
     /// COORDINATOR_LOAD_IN_PROGRESS if a marker arrived during the check, or any error from

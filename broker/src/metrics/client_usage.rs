@@ -125,8 +125,8 @@ impl UsageCounter {
         }
     }
 
-    /// Records an error that concerns no topic. The client is not reported as refused because of
-    /// it.
+    /// Records an error that is not tied to a topic. Such an error is counted, but does not mark
+    /// the client as refused.
     pub fn failed(&self, api: ApiKey, error: &'static str) {
         self.record(Failure::now(api, error, None), Severity::Ordinary);
     }

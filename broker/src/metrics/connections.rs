@@ -124,7 +124,8 @@ impl Departures {
         }
     }
 
-    /// Returns how many clients would still be listed if there had been room.
+    /// Returns the number of clients that were evicted from the full list, and whose entries would
+    /// not have expired by `now`.
     fn dropped(&self, now: Instant) -> usize {
         let recent = self.dropped.iter().filter(|(expires, _)| *expires > now);
         recent.map(|(_, count)| count).sum()

@@ -164,9 +164,9 @@ impl Logins {
     }
 }
 
-/// Drops incidental refusals from the report of a listener that has had no successful login, so
-/// that the listener does not wrongly look broken. For example, a client that keeps retrying an
-/// outdated password also aborts a TLS handshake now and then.
+/// Removes the refusals that do not point to a fault of this broker. This is used for a listener
+/// that has had no successful login, which would otherwise look broken. For example, a client that
+/// keeps retrying an outdated password also aborts a TLS handshake now and then.
 fn drop_incidental(refusals: &mut Vec<(&LoginRefusal, &Seen)>) {
     let named = refusals
         .iter()
@@ -196,8 +196,9 @@ mod tests {
 
     #[test]
     fn accidents_beside_an_old_password_are_not_reported() {
-        // Host 1 is refused for an outdated password in every row. Columns: the kind of a second
-        // refusal, its host, how many times it happens, and whether it is reported.
+        // In every row, host 1 is first refused for an outdated password. Then `host` is refused
+        // `count` times with the refusal `kind`. `is_reported` says whether the report lists this
+        // second refusal.
         for row @ (kind, host, count, is_reported) in [
             (Unnamed, 1, 50, false),
             (Unnamed, 2, 4, false),

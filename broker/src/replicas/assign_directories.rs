@@ -62,8 +62,9 @@ impl Placements {
     /// Reports the queued replica-to-directory assignments at once, and waits for the controllers'
     /// response.
     ///
-    /// A broker that stops may next start without its volume. The controllers wait for that volume
-    /// only if they know that a replica is on it.
+    /// This is done at shutdown, because a disk may be missing when the broker next starts. The
+    /// controllers can tell that a replica's records are on the missing disk, and wait for that
+    /// disk, only if they have received the assignment.
     pub async fn flush(&self) {
         self.flushing.cancel();
         let mut is_pending = self.is_pending.subscribe();

@@ -45,8 +45,10 @@ impl DiskThreads {
     }
 }
 
-/// Returns the result of a blocking task, or resumes its panic. Such a task is cancelled only when
-/// the runtime shuts down, which also drops the caller, so the future then stays pending.
+/// Returns the result of a blocking task, or resumes its panic.
+///
+/// Never returns if the task was cancelled. That happens only when the runtime shuts down, and the
+/// runtime then drops the caller too.
 pub(super) async fn joined<R>(result: Result<R, JoinError>) -> R {
     match result.map_err(JoinError::try_into_panic) {
         Ok(done) => done,

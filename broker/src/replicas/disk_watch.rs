@@ -20,9 +20,9 @@ const CHECKS_PER_OPERATION: u32 = 11;
 /// it.
 const CHECKS_UNTIL_HUNG: u32 = 20;
 
-/// After a sync completes, the disk counts as working for this many checks (3 s). This is shorter
-/// than the time needed to detect a hang. So when shared storage stalls, no disk still looks
-/// healthy by the time another disk counts as hung.
+/// After a sync completes, the disk counts as working for this many checks (3 s). This must be
+/// shorter than the time needed to detect a hang. If storage that several disks share stalls, they
+/// then all stop counting as working before the first one counts as hung.
 const CHECKS_IN_TIME: u32 = 12;
 
 /// After a very slow operation, a disk keeps the status `Late` for twice the operation's duration,
@@ -74,8 +74,9 @@ impl Usage {
         is_listed_online: bool,
     ) -> Self {
         match (status, verdict) {
-            // Stay offline until the metadata lists the directory as offline. Before that, the
-            // controllers may not have started new leader epochs for the directory's partitions.
+            // An offline directory may return to service only after the cluster metadata has
+            // recorded it as offline. Until then, the controllers may not have started new leader
+            // epochs for its partitions.
             _ if self == Self::Offline && is_listed_online => self,
             (SyncStatus::Hung, Some(HangVerdict::Dispensable)) => Self::Offline,
             (SyncStatus::Hung, Some(HangVerdict::Needed) | None) => self.max(Self::Restricted),
@@ -192,9 +193,11 @@ mod tests {
 
     #[test]
     fn only_a_recent_sync_without_late_ones_shows_that_a_disk_works() {
-        // The first string has one character per second: syncs complete (s), nothing happens (.),
-        // or one operation is still running (-). The second string has the expected status in each
-        // second: `InTime` (T), `Idle` (.), `Late` (L) or `Hung` (H).
+        // Each character stands for one second.
+        // - `seconds` says what the disk does: it completes syncs (`s`), is idle (`.`), or is still
+        //   running one operation (`-`).
+        // - `expected` is the disk's status: `InTime` (`T`), `Idle` (`.`), `Late` (`L`) or `Hung`
+        //   (`H`).
         for (seconds, expected) in [
             ("..s....", "..TTT.."),
             ("s--ss", "TTTTT"),
@@ -277,12 +280,13 @@ mod tests {
         assert!(!watch.check(&[], 1));
     }
 
-    /// A probe that completes between two slow operations would keep the disk from counting as
-    /// hung.
+    /// A slow disk must not be probed with a directory sync. The probe could complete quickly
+    /// between two slow operations, and the disk would then never count as hung.
     #[test]
     fn only_an_idle_disk_that_is_not_late_is_probed() {
-        // Each step has the id of the running disk operation, if any, and the number of checks that
-        // the step lasts. Each row ends with whether a probe is due after its steps.
+        // A step is `(operation, checks)`: the disk operation with this id keeps running for this
+        // many periodic checks. `None` means that the disk is idle. The `bool` in each row says
+        // whether the disk should be probed after the row's steps.
         type Step = (Option<u64>, u32);
         let rows: [(&[Step], bool); 5] = [
             (&[(None, 4)], true),

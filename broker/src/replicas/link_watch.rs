@@ -27,7 +27,7 @@ use crate::cluster::{Membership, MetadataCache};
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The brokers whose last probe failed, each with its epoch when that probe began.
+/// Maps each broker whose last probe failed to the broker epoch that it had when the probe began.
 type Failures = BTreeMap<BrokerId, BrokerEpoch>;
 
 pub(super) struct LinkWatch {

@@ -194,7 +194,8 @@ pub(super) async fn maintain_journal(
     }
 }
 
-/// Like [`next`], but returns early while the disk is full.
+/// Waits until the next retention check is due. That is normally the next tick of `interval`, but
+/// comes sooner while the disk is full. Returns `false` if `stop` is cancelled.
 async fn next_retention(
     interval: &mut tokio::time::Interval,
     dir: &AnyDir,

@@ -102,8 +102,8 @@ impl ReplicaManager {
             .responded_within(leader, within)
     }
 
-    /// Returns the leaders that have lately had more records than a fetcher could take at once. See
-    /// [`Fetchers::saturated`].
+    /// Returns the leaders whose links to this broker are saturated: they recently had more records
+    /// to send than a fetcher could take at once. See [`Fetchers::saturated`].
     pub fn saturated(&self) -> BTreeSet<BrokerId> {
         self.hosts.dependencies.fetchers.saturated()
     }

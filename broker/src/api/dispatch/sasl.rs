@@ -268,9 +268,10 @@ impl SaslLogin {
         (response, error)
     }
 
-    /// Whether `error` means that the client's credentials are outdated, so that every broker would
-    /// refuse them. A mismatch with a password from the listener's own settings does not count,
-    /// because those settings may differ between brokers.
+    /// Returns `true` if `error` shows that the client's credentials are outdated, so that every
+    /// broker would refuse them. Returns `false` for a wrong PLAIN password of a user who is
+    /// defined in the listener's settings, because another broker may have a different password for
+    /// that user.
     fn is_outdated(&self, error: &AuthError) -> bool {
         let is_scram = matches!(self.session.mechanism(), Some(Mechanism::Scram(_)));
         let mut options = self.listener.sasl.iter();

@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_batch_is_evicted() {
-        // The batches fit into the main cache in the first case, and only into the separate cache
-        // for oversized batches in the second.
+        // The first `BatchCache` keeps the batches in its main cache. The second one's main cache
+        // is too small, so it keeps them in its separate cache for oversized batches.
         for cache in [
             BatchCache::new(2 * ENTRY_BYTES, 0),
             BatchCache::new(1, 2 * ENTRY_BYTES),

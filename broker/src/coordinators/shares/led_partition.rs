@@ -136,8 +136,8 @@ impl LedPartition {
         self.refresh()?;
         let result = self.act(|it, now| it.acknowledge(member, batches, now))?;
         if result.is_err() {
-            // The state may have changed even if the request was refused, because its Accept
-            // acknowledgements still apply to records whose lock has expired.
+            // Wake the waiting tasks even if the request was refused. A refused request can still
+            // change the state, because it can still accept records whose lock has expired.
             self.wake();
         }
         Ok(result)

@@ -21,13 +21,14 @@ const MIN_GAP: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
-    /// Each partition's high watermarks, with the last time that each was seen. Oldest first.
+    /// The observed high watermarks of each partition, oldest first. Each is paired with the last
+    /// time at which it was observed.
     ends: HashMap<Key, Vec<(Monotonic, Offset)>>,
     swept_at: Monotonic,
 }
 
 impl Arrivals {
-    /// Notes that the records from `end` on were not readable at the time `at`.
+    /// Records that the high watermark of `partition` was `end` at the time `at`.
     pub fn observe(&mut self, partition: Key, end: Offset, at: Monotonic) {
         if at.since(self.swept_at) >= KEPT {
             self.swept_at = at;
@@ -41,8 +42,9 @@ impl Arrivals {
         }
         ends.retain(|&(time, earlier)| earlier < end && at.since(time) < KEPT);
         ends.push((at, end));
-        // Thin out the old observations, but always keep the second newest. For a group that keeps
-        // up, that observation is the best bound on when its unread records arrived.
+        // Thin out the old observations, but always keep the second newest. If a group keeps up,
+        // its unread records arrived just after that observation, so the observation gives the most
+        // precise limit on their age.
         for middle in (1..ends.len().saturating_sub(2)).rev() {
             let (older, newer) = (ends[middle - 1].0, ends[middle + 1].0);
             if newer.since(older) <= MIN_GAP.max(at.since(newer) / 4) {

@@ -98,8 +98,8 @@ pub(super) struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Returns when the first unread record began to wait: at its timestamp, or at `absent_at` if
-    /// that is later.
+    /// Returns the time since which the first unread record has been waiting. This is the record's
+    /// timestamp, or `absent_at` if that is later.
     pub fn waiting_since(self) -> Option<Timestamp> {
         (self.unread_since).map(|stamped| self.absent_at.map_or(stamped, |at| at.max(stamped)))
     }

@@ -148,9 +148,12 @@ impl Report {
         }
     }
 
-    /// Clears `expired_offsets` for each partition in which the group's `current` offset, committed
-    /// or pending, has reached the log start. Kafka Streams deletes records right after it commits.
-    /// So this report may show the deletion but not yet the commit.
+    /// Withdraws false reports of records that were deleted unread (`expired_offsets`).
+    ///
+    /// Kafka Streams deletes records right after it commits their offsets. So this report may
+    /// combine an offset from before the commit with a log start from after the deletion. A
+    /// partition is cleared if the group's `current` offset, committed or pending, has reached the
+    /// log start.
     pub(super) fn recheck_expired(&mut self, current: &Overview) {
         for progress in &mut self.partitions {
             let offsets = current
@@ -294,8 +297,9 @@ mod tests {
 
     #[test]
     fn offsets_that_were_deleted_unread_are_counted_unless_they_may_be_a_marker() {
-        // Columns: the committed offset, whether transactions are in use, and the expected number
-        // of offsets deleted unread. The log starts at offset 90.
+        // The log starts at offset 90, and the group has committed the offset `committed`.
+        // `may_have_markers` says whether the log may contain transaction markers. `expected` is
+        // the number of offsets that are reported as deleted unread.
         for row @ (committed, may_have_markers, expected) in [
             (0, true, Some(90)),
             (89, false, Some(1)),
@@ -342,8 +346,9 @@ mod tests {
 
     #[test]
     fn a_record_waits_since_its_timestamp_or_its_arrival_whichever_is_later() {
-        // Columns, in milliseconds: the age of the record's timestamp, the age of the last
-        // observation from before the record arrived, and the expected waiting time.
+        // The first unread record has a timestamp that is `stamped_ms` old. If `absent_ms` is set,
+        // the broker saw that many milliseconds ago that the record had not arrived yet. `expected`
+        // is the group's reported lag in milliseconds.
         for row @ (stamped_ms, absent_ms, expected) in [
             (7_200_000, None, 7_200_000),
             (7_200_000, Some(15_000), 15_000),

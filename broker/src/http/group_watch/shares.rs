@@ -74,8 +74,8 @@ impl GroupWatch {
         self.share_reports_with(groups, false).await
     }
 
-    /// Builds the reports of the share groups in `groups`. If `keys` is true, the partition leaders
-    /// also read the keys that failed records are blocking.
+    /// Builds the reports of the share groups in `groups`. If `keys` is true, each report also
+    /// includes the record keys whose delivery is blocked by a failed record.
     async fn share_reports_with(
         &self,
         groups: &[(String, ShareGroup)],

@@ -71,8 +71,8 @@ pub(super) struct Examiner {
     detail: Detail,
     matcher: Matcher,
     budget: Budget,
-    /// The current batch, kept while it waits for a schema: its offset, its payload, and whether
-    /// the payload may contain the search text.
+    /// The current batch, saved while the scan waits for a schema from the registry. The tuple is
+    /// `(offset, payload, may_contain_search_text)`.
     paused: Option<(Offset, Bytes, bool)>,
     found: ScannedPartition<TopicRecord>,
 }

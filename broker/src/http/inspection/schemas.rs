@@ -97,8 +97,8 @@ pub(super) enum Decoded<'a> {
         id: SchemaRef,
         schema: &'a Schema,
         payload: Payload<'a>,
-        /// Why the decoded JSON may be wrong, if there is a reason. Doubtful JSON is searched, but
-        /// not shown.
+        /// Set if the decoded JSON may be wrong, and gives the reason. Such JSON is still searched,
+        /// but is not shown to the user.
         doubt: Option<&'static str>,
     },
     /// The data in the format that the user chose.
@@ -179,9 +179,10 @@ impl Decoder {
             return Ok(format.map_or(Decoded::Plain, |_| Decoded::Failed(NO_SCHEMA_ID)));
         };
         let Some(registry) = &self.registry else {
-            // Without a registry, treat doubtful cases as plain data. A key that seems to have a
-            // schema id is more often an integer, and an apparent schema GUID is more often other
-            // binary data.
+            // The bytes seem to start with a schema id, but there is no registry to confirm that.
+            // Treat two cases as plain data, because they are usually coincidences. One is a record
+            // key, which is more often an integer. The other is a schema GUID prefix, which is more
+            // often the start of other binary data.
             let is_unlikely =
                 format.is_none() && (is_key || (id.id().is_none() && bytes.starts_with(&[1])));
             return Ok(if is_unlikely {

@@ -30,8 +30,9 @@ pub(super) struct Substring {
 struct Text {
     folded: Finder<'static>,
     letters: BTreeSet<char>,
-    /// Whether the search text has a JSON member's name and colon. The web page indents JSON, so
-    /// text copied from the page has spaces that the record may lack.
+    /// Whether the search text contains a JSON field name with its colon, such as `"id":`. The
+    /// search then ignores spaces around such colons. Users copy text from the web UI, which adds
+    /// spaces that the stored record may lack.
     has_member: bool,
     needs_folding: bool,
 }

@@ -50,7 +50,8 @@ impl Severity {
                 | E::UnknownProducerId
                 | E::TransactionAbortable,
             ) => Self::RefusalIfLasting,
-            // Kafka calls CORRUPT_MESSAGE retriable, but the retry has the same bytes.
+            // Kafka classifies CORRUPT_MESSAGE as retriable. Count it as a refusal anyway, because
+            // the retry sends the same bytes and fails again.
             (ApiKey::Produce, _) if code == E::CorruptMessage || !code.is_retriable() => Self::Refusal,
             (ApiKey::Metadata, E::InvalidTopicException)
             | (
@@ -215,8 +216,9 @@ mod tests {
         use ErrorCode::{MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower};
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        // Columns: the error, the seconds at which it occurs, the second of the report, and the
-        // expected start and count of the reported refusal.
+        // Each row is `(code, seconds, now, expected)`. The error `code` occurs at each time in
+        // `seconds`, and the report is read at second `now`. If a refusal should be reported,
+        // `expected` holds its start time and its count.
         let rows: [(ErrorCode, &[u64], u64, _); 8] = [
             (MessageTooLarge, &[0], 899, Some((0, 1))),
             (MessageTooLarge, &[0], 900, None),

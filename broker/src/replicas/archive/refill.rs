@@ -237,7 +237,9 @@ fn downloaded_bytes(parent: &AnyDir) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Periodically removes the unfinished archive downloads of partitions that were deleted or moved.
+/// Periodically removes the unfinished archive downloads that are no longer needed. A download is
+/// removed if its partition was deleted or moved to another broker. It is also removed if the
+/// partition is still here but no longer needs its older records downloaded.
 async fn remove_abandoned(archive: &Arc<Archive>) {
     loop {
         archive.clock.sleep(CLEANUP_INTERVAL).await;

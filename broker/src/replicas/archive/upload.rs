@@ -22,8 +22,9 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
 
 const MAX_UPLOAD_TIME: Duration = Duration::from_secs(59 * 60);
-/// An upload to the archive yields the disk to producers' writes for at most this long. It then
-/// runs at full speed, because it may be delaying compaction and must finish in time.
+/// An upload to the archive pauses from time to time, to leave the disk to producers' writes. After
+/// this long it stops pausing and runs at full speed, because compaction may be waiting for the
+/// upload to finish.
 const MAX_PACED_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(archive: Arc<Archive>) {

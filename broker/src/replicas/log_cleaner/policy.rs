@@ -103,8 +103,9 @@ mod tests {
     #[test]
     #[rustfmt::skip] // Keeps the table's layout.
     fn the_cleaner_yields_to_writes_unless_it_is_behind() {
-        // Columns: the backlogs in MiB, one list per pass; how full the disk is; and whether
-        // the cleaner yields at the end.
+        // Each row is `(name, passes, disk_used_percent, yields)`. `passes` has one list for each
+        // compaction pass, with the backlog sizes in MiB that the cleaner sees during that pass.
+        // `yields` says whether the cleaner still pauses for producers' writes after the last pass.
         type Passes = &'static [&'static [u64]];
         let rows: [(&str, Passes, u64, bool); 11] = [
             ("a large log becomes due",    &[&[0], &[90_000, 90_000]],            50, true),
@@ -135,8 +136,11 @@ mod tests {
     fn a_pause_follows_the_work_and_keeps_the_rate_limit() {
         let micros = Duration::from_micros;
         let (yielding, throttled) = (|n| Some(Pause::Yield(micros(n))), |n| Some(Pause::Throttle(micros(n))));
-        // Columns: the case, whether background work on the disk must pause, the step's
-        // microseconds and bytes, the rate limit in bytes per second, and the expected pause.
+        // Each row is `(name, yields, took, bytes, limit, pause)`.
+        // - `yields` says whether the cleaner must pause for producers' writes.
+        // - `took` (in microseconds) and `bytes` describe the work since the last pause.
+        // - `limit` is the rate limit in bytes per second.
+        // - `pause` is the expected result.
         let rows = [
             ("full speed",             false, 900_000, 1_000, f64::MAX, None),
             ("a step is under way",    true,  299,     1_000, f64::MAX, None),

@@ -9,7 +9,8 @@ use kuorum_storage::{Pace, SpaceGauge, SpaceLevel};
 const MARGIN_BYTES: u64 = 2 * 1024 * 1024;
 /// The smallest size into which segments are split for compaction on a full disk.
 const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
-/// How long the space of a replaced segment may take to be freed and measured.
+/// After compaction replaces a segment, it waits at most this long for the old segment's space to
+/// show up as free.
 const FREED_WITHIN: Duration = Duration::from_secs(10);
 const FREED_POLL: Duration = Duration::from_millis(50);
 

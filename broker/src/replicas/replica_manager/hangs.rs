@@ -189,8 +189,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_hung_disk_serves_its_members_of_the_isr_unless_it_is_dispensable() {
-        // Columns: the controller's verdict on the hung disk, whether the replicas inside and
-        // outside the ISR are served, and whether the directory is reported as offline.
+        // - `verdict` is the controller's decision about the hung disk.
+        // - `served[0]` says whether a replica that is in the ISR is still served. `served[1]` says
+        //   the same for a replica outside the ISR.
+        // - `is_offline` says whether the broker reports the directory as offline.
         for row @ (verdict, served, is_offline) in [
             (Some(HangVerdict::Shared), [true, true], false),
             (None, [true, false], false),

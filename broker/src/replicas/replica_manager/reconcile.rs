@@ -124,8 +124,9 @@ impl ReplicaManager {
             return None;
         }
         self.behind.lock().insert(directory);
-        // The controllers must learn that the new replicas placed in this hung directory have not
-        // been created. Otherwise one of them could be left as its partition's leader.
+        // The disk is hung, so the logs of the new replicas that were placed on it have not been
+        // created. Report those replicas as `LOST`. Otherwise the controllers could leave a replica
+        // without a log as its partition's leader.
         for (topic_id, index) in self.set.placed_in(directory) {
             let partition = change.0.partition(topic_id, index);
             if partition.is_some_and(|it| it.directory(self.hosts.me) != Some(DirectoryId::LOST)) {

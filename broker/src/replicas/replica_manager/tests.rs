@@ -656,7 +656,8 @@ async fn the_longer_of_two_logs_is_used_and_the_other_is_kept() {
     }
 }
 
-/// A write that hangs holds its replica's lock, and the disk counts as hung only later.
+/// The test imitates a hung write by holding the replica's lock. As with a real hang, the lock is
+/// already held before the broker detects that the disk is hung.
 #[tokio::test]
 #[expect(
     clippy::await_holding_lock,

@@ -319,7 +319,8 @@ async fn a_refusal_tells_whether_this_brokers_settings_may_be_the_cause() {
     assert_eq!(recent.users, [recent.refusals[0].client]);
 }
 
-/// The controllers probe advertised addresses with an ApiVersions request of an unknown version.
+/// The controllers check a broker's advertised address by sending ApiVersions with an unknown
+/// version. Such a probe must not show up as a client or as a login.
 #[tokio::test]
 async fn api_versions_in_an_unknown_version_is_neither_a_client_nor_a_login() {
     let broker = broker(SASL).await;

@@ -162,10 +162,11 @@ fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataRespons
     }
 }
 
-/// Delays a Metadata response while a requested partition has an unreachable leader. The wait ends
-/// when the leader is replaced, is reachable again, or has been listed by `lost` for a second. If
-/// the response named a dead leader, librdkafka would wait a whole second before it requested
-/// metadata again.
+/// Delays a Metadata response while a requested partition has an unreachable leader. If the
+/// response named a dead leader, librdkafka would wait a whole second before it asked again.
+///
+/// `lost` returns the unreachable brokers. The wait ends when the leader is replaced, is reachable
+/// again, or has been unreachable for a second.
 #[cfg_attr(feature = "mutations", without(MetadataHidesLostLeader => ()))]
 pub(super) async fn wait_for_new_leaders(
     metadata: &MetadataCache,

@@ -8,10 +8,11 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::api::handlers::forward;
 
-/// Waits for the metadata change that is being applied, if it creates one of `names`.
+/// Waits until the broker has applied its pending metadata change, if that change creates one of
+/// the topics in `names`.
 ///
-/// Only topics on which the caller may perform `operation` count, because the delay would reveal
-/// that a topic exists.
+/// Topics on which the caller may not perform `operation` are ignored. Otherwise the delay would
+/// reveal to an unauthorized caller that the topic exists.
 pub(super) async fn wait_until_created(cx: &Context, operation: Operation, names: Vec<&str>) {
     let Some(pending) = cx.metadata.pending() else {
         return;
@@ -87,8 +88,9 @@ mod tests {
     async fn only_a_request_for_the_new_topic_waits_for_its_logs() {
         const DENY_ALL: &str =
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        // Columns: the broker's settings, the requested topic, the seconds needed to create the
-        // logs, the expected error, and the expected delay in seconds.
+        // Each case is `(settings, name, creation_seconds, result, delay)`. A broker with
+        // `settings` needs `creation_seconds` to create the topic "new". Meanwhile a client asks
+        // for the topic `name`. The client should get `result` after `delay` seconds.
         let cases = [
             ("", "new", 2, ErrorCode::None, 2),
             ("", "new", 60, ErrorCode::UnknownTopicOrPartition, 5),

@@ -45,8 +45,8 @@ pub struct Fetch<'a> {
     pub max_bytes: usize,
     /// Returns how many of the wanted bytes the broker has memory for.
     pub grant: &'a (dyn Fn(usize) -> usize + Sync),
-    /// Whether a leader that is cut off from the cluster may return an error that makes this member
-    /// look for another leader.
+    /// Whether this fetch may be answered with an error that makes the member look for another
+    /// leader. A leader sends that error when it is cut off from the cluster.
     pub may_redirect: bool,
     pub taken_records: AtomicUsize,
     pub taken_bytes: AtomicUsize,

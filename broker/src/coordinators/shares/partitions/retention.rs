@@ -34,8 +34,8 @@ struct Hold {
     hosted: Arc<Hosted>,
     /// The share-partitions of the groups that have a dead-letter topic.
     groups: Vec<Arc<LedPartition>>,
-    /// The leader epoch in which `groups` was last confirmed to be complete. It is complete if it
-    /// includes every share-partition that still has records to dead-letter.
+    /// The leader epoch in which a search last confirmed that `groups` includes every
+    /// share-partition with records to dead-letter.
     complete_in: Option<LeaderEpoch>,
 }
 

@@ -35,8 +35,11 @@ mod tests {
     #[test]
     #[rustfmt::skip] // Keeps the table's layout.
     fn refills_that_cannot_all_fit_leave_half_of_the_disk() {
-        // Columns: the case; the disk's total bytes, available bytes and `room`; the `Demand`
-        // fields `all`, `up_to_own` and `downloaded`; and whether the download may run.
+        // Each row is
+        // `(name, total_bytes, available_bytes, room, all, up_to_own, downloaded, fits)`.
+        // - `total_bytes`, `available_bytes` and `room` describe the disk.
+        // - `all`, `up_to_own` and `downloaded` are the fields of `Demand`.
+        // - `fits` says whether the download may run.
         let rows = [
             ("all fit",                    1_000, 900, 650, 640, 640, 0,   true),
             ("all fit after a restart",    1_000, 300, 50,  640, 640, 600, true),

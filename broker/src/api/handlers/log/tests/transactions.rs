@@ -98,15 +98,17 @@ async fn a_sequence_of_an_ended_transaction_is_refused() {
             let answer = produce(&cx, transactional(&broker, sequence), version).await;
             let answer = only(settle(answer).await);
             assert_eq!(answer.error_code, ErrorCode::UnknownProducerId.code());
-            // If the error response lacked the log start offset, the Java client would retry.
+            // The error response must include the log start offset. Without it, the Java client
+            // would retry the batch.
             assert_eq!(answer.log_start_offset, 0);
         }
     }
     assert_eq!(write(&broker, 5, 2).await, 4, "nothing was appended");
 }
 
-/// A deposed leader cannot recognise a duplicate reliably: the transaction may have ended at a
-/// newer leader, and the batch may belong to the next transaction.
+/// A leader must confirm that it still leads before it acknowledges a transactional batch as a
+/// duplicate. If it has been deposed, the transaction may have ended at the new leader. The
+/// apparent duplicate could then be a new batch of the next transaction.
 #[tokio::test]
 async fn a_transactional_duplicate_is_acknowledged_only_by_a_confirmed_leader() {
     let broker = TestBroker::with(&[Topic::default()]).await;
