@@ -21,8 +21,8 @@ const PERIOD_MS: i64 = 1_000;
 /// In one of every `PROBE_EVERY` periods, background work runs for only the minimum time, so that
 /// the latency of undisturbed writes can be measured.
 const PROBE_EVERY: i64 = 8;
-/// A write that begins after this percentage of a period counts as undisturbed by background work,
-/// if that work paused at least `DRAIN` percentage points earlier.
+/// A write counts as undisturbed by background work only if its midpoint is after this percentage of
+/// a period. Between distant brokers, the midpoint is when the followers' disks do their part.
 const UNDISTURBED_FROM: u8 = 75;
 /// The time that background I/O in flight is given to finish once a pause begins, as a percentage
 /// of a period.
@@ -74,9 +74,8 @@ impl Share {
         (phase(now) >= self.0).then(|| Duration::from_millis(left.unsigned_abs()))
     }
 
-    /// Returns the largest share of time for background work that keeps the mean added write
-    /// latency within its limit. `disturbed` is the write latency while that work runs, and
-    /// `undisturbed` while it pauses.
+    /// Returns the largest share that keeps the mean delay of writes within its limit. Writes take
+    /// `disturbed` while background work runs, and `undisturbed` while it pauses.
     fn for_latencies(disturbed: Duration, undisturbed: Duration) -> Self {
         let allowed = MIN_ALLOWED_DELAY.max(undisturbed / 2);
         let delay = disturbed.saturating_sub(undisturbed).max(allowed);
@@ -97,6 +96,14 @@ fn period(at: Timestamp) -> i64 {
 /// Returns how much of the current pacing period has passed at the time `at`, as a percentage.
 fn phase(at: Timestamp) -> u8 {
     (at.0.rem_euclid(PERIOD_MS) * 100 / PERIOD_MS) as u8
+}
+
+/// Whether a write fell into the pause of a period in which background work had `share`.
+fn is_undisturbed(began: Timestamp, took: Duration, share: Share) -> bool {
+    let midpoint = Timestamp(began.0.saturating_add((took / 2).as_millis() as i64));
+    share.0 + DRAIN <= phase(began).min(UNDISTURBED_FROM)
+        && period(midpoint) == period(began)
+        && phase(midpoint) >= UNDISTURBED_FROM
 }
 
 /// The latency of writes in one part of each period: either while background work runs, or while it
@@ -135,6 +142,8 @@ impl Latency {
 pub struct DiskPacer {
     period: i64,
     share: Share,
+    /// The share that applied in the period before, for writes that began in it.
+    previous_share: Share,
     last_write: Option<Monotonic>,
     disturbed: Latency,
     undisturbed: Latency,
@@ -143,15 +152,17 @@ pub struct DiskPacer {
 impl DiskPacer {
     /// Records a write that a producer waited for from `began` until `now`.
     pub fn record_write(&mut self, began: Now, now: Now) {
-        let has_drained = self.share(now).0 + DRAIN <= UNDISTURBED_FROM;
+        let current = self.share(now);
         self.last_write = Some(now.monotonic);
+        let share = match self.period - period(began.wall) {
+            0 => current,
+            1 => self.previous_share,
+            _ => Share::FULL,
+        };
         let took = now.monotonic.since(began.monotonic);
         if phase(began.wall) < Share::MIN.0 {
             self.disturbed.record(took);
-        } else if has_drained
-            && phase(began.wall) >= UNDISTURBED_FROM
-            && period(began.wall) == self.period
-        {
+        } else if is_undisturbed(began.wall, took, share) {
             self.undisturbed.record(took);
         }
     }
@@ -165,12 +176,20 @@ impl DiskPacer {
     pub fn share(&mut self, now: Now) -> Share {
         // A thread that read the clock just before a period ended must not bring that period back.
         if !(self.period - 1..=self.period).contains(&period(now.wall)) {
+            self.previous_share = match period(now.wall) - self.period {
+                1 => self.current_share(now.monotonic),
+                _ => Share::FULL,
+            };
             self.period = period(now.wall);
             let target =
                 Share::for_latencies(self.disturbed.end_period(), self.undisturbed.end_period());
             self.share = target.min(Share::new(self.share.0 + MAX_RISE));
         }
-        if !self.has_writes(now.monotonic) {
+        self.current_share(now.monotonic)
+    }
+
+    fn current_share(&self, now: Monotonic) -> Share {
+        if !self.has_writes(now) {
             Share::FULL
         } else if self.period % PROBE_EVERY == 0 {
             Share::MIN
@@ -218,8 +237,8 @@ impl Progress {
     /// Records that `bytes` of the `remaining` ones were transferred. Returns by how much the
     /// remainder has shrunk since the previous transfer.
     pub fn advance(&mut self, bytes: u64, remaining: u64, now: Monotonic) -> i64 {
-        // Ignore an empty response. The partition may only be waiting for its turn in the fetcher,
-        // so it is not necessarily falling behind, and `remaining` is only an estimate.
+        // An empty response says nothing about progress. The partition may only be waiting for its
+        // turn in the fetcher, and `remaining` is then a rough estimate.
         if bytes == 0 {
             return 0;
         }
@@ -235,9 +254,8 @@ impl Progress {
         previous.cast_signed() - self.remaining.cast_signed()
     }
 
-    /// Whether the source has grown by more than half of the bytes transferred in one measurement
-    /// window. The transfer is then no longer throttled until it ends, because throttling would
-    /// make it fall behind again.
+    /// Whether, in any measurement window, the source grew more than half as fast as the transfer.
+    /// Such a transfer is not paused again, because it might never finish.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.is_behind

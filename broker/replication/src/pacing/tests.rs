@@ -43,6 +43,55 @@ fn a_pause_lasts_until_the_next_period() {
 }
 
 #[test]
+fn a_write_is_undisturbed_if_its_midpoint_is_late_in_a_pause() {
+    // Each row has the millisecond of the period in which the write begins, its duration, and the
+    // share of background work.
+    for row @ (began, took, percent, expected) in [
+        (740, 2, 40, false),
+        (750, 2, 55, true),
+        (900, 2, 56, false),
+        (995, 40, 40, false),
+        (900, 150, 40, true),
+        (600, 300, 40, true),
+        (600, 300, 45, false),
+        (590, 400, 40, false),
+        (850, 300, 40, false),
+    ] {
+        let (began, took) = (Timestamp(5_000 + began), Duration::from_millis(took));
+        let found = is_undisturbed(began, took, Share::new(percent));
+        assert_eq!(found, expected, "{row:?}");
+    }
+}
+
+#[test]
+fn distance_alone_does_not_pause_background_work() {
+    // Each row has the duration of a write that begins while background work runs, and of any other.
+    for row @ (disturbed, undisturbed, percent) in [
+        (60, 60, 100),
+        (150, 150, 100),
+        (260, 260, 100),
+        (310, 310, 100),
+        (370, 150, 40),
+    ] {
+        let mut pacer = DiskPacer::default();
+        let mut now = Now {
+            monotonic: at(0),
+            wall: Timestamp(0),
+        };
+        while now.monotonic < at(60_000) {
+            let began = now;
+            now = now
+                + Duration::from_millis(match pacer.share(now).pause(now.wall) {
+                    None => disturbed,
+                    Some(_) => undisturbed,
+                });
+            pacer.record_write(began, now);
+        }
+        assert_eq!(pacer.share.percent(), percent, "{row:?}");
+    }
+}
+
+#[test]
 fn a_transfer_is_behind_once_new_records_take_up_half_of_it() {
     // Each step has its time in seconds, the bytes transferred, and the bytes that remained before
     // the transfer.
