@@ -34,6 +34,7 @@ use tracing::{debug, error, info, warn};
 use super::controller_client::{ControllerClient, ControllerError};
 use super::metadata_cache::MetadataCache;
 use super::presence;
+use super::round_trip::RoundTrip;
 
 /// The session stream is a long-lived response from the active controller, which sends a newline on
 /// it every second. After this much silence the stream is considered dead.
@@ -49,6 +50,8 @@ const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
 const LAST_HANDOVER_TIME: Duration = Duration::from_secs(1);
 /// Controlled shutdown is abandoned once no active controller has responded for this long.
 const SHUTDOWN_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+/// If a session stream breaks after at least this long, the active controller is tried first.
+const STABLE_SESSION: Duration = Duration::from_secs(1);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This process's registration state, shared by all components that need the broker epoch or the
@@ -146,8 +149,8 @@ impl Membership {
     }
 
     /// Returns the `Holds`, which say when `acks=1` writes must wait because a leader may change.
-    /// Do not take a partition's lock while borrowing them: other code reads them under that lock,
-    /// so this could deadlock.
+    /// Taking a partition's lock while they are borrowed could deadlock, because other code borrows
+    /// them under that lock.
     pub fn holds(&self) -> &watch::Sender<Holds> {
         &self.holds
     }
@@ -502,6 +505,7 @@ impl Lifecycle {
     async fn heartbeats(&self, epoch: BrokerEpoch, leave: &CancellationToken) -> Ended {
         let mut leaving_until: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
+        let mut round_trip = RoundTrip::default();
         loop {
             if leaving_until.is_none() && leave.is_cancelled() {
                 info!("requesting controlled shutdown");
@@ -525,10 +529,9 @@ impl Lifecycle {
                 }),
             };
             let (sent, sent_at) = (Instant::now(), self.clock.now().monotonic);
-            let timeout = leaving_until.map_or(self.heartbeat_interval, |until| {
-                until
-                    .saturating_duration_since(Instant::now())
-                    .min(self.heartbeat_interval)
+            let timeout = round_trip.heartbeat_timeout(self.heartbeat_interval);
+            let timeout = leaving_until.map_or(timeout, |until| {
+                timeout.min(until.saturating_duration_since(sent))
             });
             let response = self.controllers.heartbeat(&request, timeout).await;
             self.membership
@@ -537,6 +540,9 @@ impl Lifecycle {
             match response {
                 Ok(reply) => {
                     failing_since = None;
+                    round_trip.record(sent.elapsed());
+                    self.membership.condition.lock().round_trip_ms =
+                        round_trip.estimate().map_or(0, |it| it.as_millis() as u16);
                     let now = self.clock.now().monotonic;
                     (self.membership.holds)
                         .send_modify(|holds| holds.on_reply(sent_at, &reply, now));
@@ -627,27 +633,28 @@ async fn hold_session(
             Ok((peer, mut stream)) => {
                 pause = Duration::from_millis(5);
                 debug!(controller = peer.id, "session open");
-                loop {
+                let opened_at = Instant::now();
+                let is_silent = loop {
                     tokio::select! {
                         () = stop.cancelled() => return,
                         moved = active.wait_for(|active| active.is_some_and(|id| id != peer.id)) => {
                             if moved.is_err() {
                                 return;
                             }
-                            break;
+                            break false;
                         }
                         beat = tokio::time::timeout(SESSION_IDLE_TIMEOUT, stream.next()) => {
                             let Ok(Some(Ok(bytes))) = beat else {
-                                break;
+                                break beat.is_err();
                             };
                             if bytes.contains(&HEARTBEAT_PROMPT) {
                                 membership.send_heartbeat();
                             }
                         }
                     }
-                }
+                };
                 debug!(controller = peer.id, "session ended");
-                turn += 1;
+                turn = turn_after_session(turn, opened_at.elapsed(), is_silent);
             }
             Err(cause) => {
                 debug!(%cause, "no session");
@@ -659,5 +666,15 @@ async fn hold_session(
                 pause = (pause * 2).min(Duration::from_millis(50));
             }
         }
+    }
+}
+
+/// Returns the turn for [`ControllerClient::pick`] after a session stream has ended. An even turn
+/// picks the active controller. If only the connection broke, a detour to a distant standby would
+/// use up the time that this broker has to reconnect.
+pub(super) fn turn_after_session(turn: usize, lasted: Duration, is_silent: bool) -> usize {
+    match is_silent || lasted < STABLE_SESSION {
+        true => turn + 1,
+        false => (turn + 1).next_multiple_of(2),
     }
 }

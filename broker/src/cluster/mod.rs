@@ -14,6 +14,7 @@ pub mod metadata_cache;
 pub mod peers;
 mod presence;
 pub mod producer_ids;
+pub(crate) mod round_trip;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watchdog;

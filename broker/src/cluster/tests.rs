@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::controller_client::{ControllerClient, ControllerPeer};
 use super::http_client;
 use super::known_controllers::Candidate;
-use super::lifecycle::{Lifecycle, Membership, RegistrationInfo};
+use super::lifecycle::{Lifecycle, Membership, RegistrationInfo, turn_after_session};
 use super::metadata_cache::MetadataCache;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -420,4 +420,17 @@ async fn a_failed_directory_is_reported_at_once() {
         })
         .await;
     story.life.abort();
+}
+
+#[test]
+fn a_broken_session_stream_is_reopened_at_the_active_controller() {
+    for (name, turn, lasted_ms, is_silent, next) in [
+        ("a reset", 0, 60_000, false, 2),
+        ("a reset after a search", 3, 60_000, false, 4),
+        ("a frozen controller", 0, 60_000, true, 1),
+        ("a controller that ends streams at once", 0, 5, false, 1),
+    ] {
+        let found = turn_after_session(turn, Duration::from_millis(lasted_ms), is_silent);
+        assert_eq!(found, next, "{name}");
+    }
 }

@@ -25,6 +25,9 @@ pub use kuorum_metadata::timings::Timings;
 /// to it.
 const MIN_DISCONNECT_GRACE: Duration = Duration::from_millis(50);
 
+/// The round trips that a broker needs to replace a broken connection: TCP, TLS and its request.
+const RECONNECT_ROUND_TRIPS: u32 = 3;
+
 /// The time that every broker gets to contact a newly active controller, unless its session is
 /// shorter. Brokers contact all controllers twice a second.
 const ACTIVATION_GRACE: Duration = Duration::from_secs(1);
@@ -64,6 +67,8 @@ struct Contact {
     metadata_offset: i64,
     /// The broker's heartbeat interval, if reported.
     interval: Option<Duration>,
+    /// The round trip to the broker, or zero if it has reported none.
+    round_trip: Duration,
     stream: Stream,
     /// Set during controlled shutdown: the metadata offset at which this broker had handed over all
     /// its partitions. It may stop once every active broker has applied that offset.
@@ -133,6 +138,7 @@ impl Contact {
             heard,
             metadata_offset: -1,
             interval: None,
+            round_trip: Duration::ZERO,
             stream: Stream::None,
             shutdown_offset: None,
             catch_up_offset: None,
@@ -154,7 +160,7 @@ impl Contact {
                 let grace = if refused {
                     timings.disconnect_grace.min(MIN_DISCONNECT_GRACE)
                 } else {
-                    timings.disconnect_grace
+                    timings.disconnect_grace + RECONNECT_ROUND_TRIPS * self.round_trip
                 };
                 (at + grace, FenceReason::Disconnected)
             }
@@ -234,6 +240,7 @@ impl Heartbeats {
             contact.interval = heartbeat
                 .interval_ms
                 .map(|ms| Duration::from_millis(ms.into()));
+            contact.round_trip = Duration::from_millis(heartbeat.condition.round_trip_ms.into());
         }
     }
 

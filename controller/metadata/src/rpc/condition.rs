@@ -28,6 +28,8 @@ pub struct Condition {
     pub unverified: UnverifiedLogs,
     /// Whether the broker can neither open files nor accept connections.
     pub lacks_descriptors: bool,
+    /// The broker's estimate of the round trip to the active controller, or 0 if it has none.
+    pub round_trip_ms: u16,
 }
 
 /// How promptly a log directory's disk completes its operations. The variants are ordered from best

@@ -282,6 +282,30 @@ fn streams() {
 }
 
 #[test]
+fn a_distant_broker_gets_time_to_reconnect() {
+    let (one, fenced) = (BrokerId(1), FenceReason::Disconnected);
+    for row @ (round_trip_ms, is_refused, grace) in [
+        (0, false, GRACE),
+        (150, false, GRACE + 450),
+        (150, true, MIN_DISCONNECT_GRACE),
+    ] {
+        let mut world = World::with_brokers(2);
+        let mut heartbeat = world.heartbeat(1);
+        heartbeat.condition.round_trip_ms = round_trip_ms;
+        world.send(&heartbeat).unwrap();
+        let session = world.open(1);
+        world.soft.session_closed(one, session, world.now);
+        if is_refused {
+            world.soft.refused(one, world.epoch(1), world.now);
+        }
+        world.pass(grace - 1);
+        assert_eq!(world.tick(), [], "{row:?}");
+        world.pass(1);
+        assert_eq!(world.tick(), [Ticked::Fenced(one, fenced)], "{row:?}");
+    }
+}
+
+#[test]
 fn a_silent_broker_is_reported_before_it_is_fenced() {
     let silent = |world: &World| -> Vec<(i32, u128)> {
         let ids = (1..=3).map(BrokerId);
