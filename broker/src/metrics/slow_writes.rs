@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kuorum_transport::Instant;
@@ -15,7 +15,8 @@ use prometheus_client::registry::Registry;
 
 use super::metric_table;
 
-/// A Produce request that takes at least this long is slow.
+/// A Produce request that takes at least this long, beyond its round trips to other brokers, is
+/// slow.
 const SLOW_REQUEST: Duration = Duration::from_millis(50);
 
 /// A flush that takes at least this long is remembered as a possible cause.
@@ -23,6 +24,10 @@ const SLOW_FLUSH: Duration = Duration::from_millis(5);
 const MAX_FLUSHES: usize = 128;
 
 const PHASES: [&str; 4] = ["verification", "append", "flush", "replication"];
+/// The most round trips that each phase needs. A verification may wait for the previous
+/// transaction's markers (two), a write, and its own request. Replication may wait for the
+/// follower's next fetch.
+const ROUND_TRIPS: [u32; 4] = [4, 0, 0, 2];
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct PhaseLabel {
@@ -47,11 +52,25 @@ pub struct WriteTimes {
     pub appended: Instant,
 }
 
+impl WriteTimes {
+    /// Starts timing a request.
+    pub fn begin() -> Self {
+        let now = Instant::now();
+        Self {
+            began: now,
+            verification: Duration::ZERO,
+            appended: now,
+        }
+    }
+}
+
 /// The counters of slow Produce requests, and the slow flushes that may explain them.
 #[derive(Debug)]
 pub struct SlowWrites {
     families: Families,
     flushes: RwLock<VecDeque<Range<Instant>>>,
+    /// The round trip to the most distant broker.
+    round_trip_us: AtomicU64,
 }
 
 impl Default for SlowWrites {
@@ -62,12 +81,20 @@ impl Default for SlowWrites {
             drop(families.requests.get_or_create(&PhaseLabel { phase }));
             drop(families.seconds.get_or_create(&PhaseLabel { phase }));
         }
-        let flushes = RwLock::default();
-        Self { families, flushes }
+        Self {
+            families,
+            flushes: RwLock::default(),
+            round_trip_us: AtomicU64::new(0),
+        }
     }
 }
 
 impl SlowWrites {
+    /// Sets the round trip to the most distant broker.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        (self.round_trip_us).store(round_trip.as_micros() as u64, Ordering::Relaxed);
+    }
+
     /// Notes that a log was being flushed `during` this time.
     pub fn flushed(&self, during: Range<Instant>) {
         if during.end - during.start >= SLOW_FLUSH {
@@ -83,11 +110,17 @@ impl SlowWrites {
             return;
         }
         let phases = phases(times, ended, &self.flushes.read());
+        let round_trip = Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed));
+        let delays: [Duration; 4] =
+            std::array::from_fn(|it| phases[it].saturating_sub(ROUND_TRIPS[it] * round_trip));
+        if delays.iter().sum::<Duration>() < SLOW_REQUEST {
+            return;
+        }
         for (phase, time) in PHASES.into_iter().zip(phases) {
             let seconds = self.families.seconds.get_or_create(&PhaseLabel { phase });
             seconds.inc_by(time.as_secs_f64());
         }
-        if let Some((_, phase)) = phases.into_iter().zip(PHASES).max() {
+        if let Some((_, phase)) = delays.into_iter().zip(PHASES).max() {
             let requests = &self.families.requests;
             requests.get_or_create(&PhaseLabel { phase }).inc();
         }
@@ -115,6 +148,34 @@ fn phases(times: WriteTimes, ended: Instant, flushes: &VecDeque<Range<Instant>>)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn round_trips_make_no_request_slow() {
+        let began = Instant::now();
+        let ms = Duration::from_millis;
+        // In milliseconds: verification, end of the append, and end of the request.
+        for row @ (verification, appended, ended, expected) in [
+            (0, 1, 300, None),
+            (600, 601, 900, None),
+            (0, 1, 360, Some("replication")),
+            (0, 60, 210, Some("append")),
+            (700, 701, 851, Some("verification")),
+        ] {
+            let writes = SlowWrites::default();
+            writes.set_round_trip(ms(150));
+            let times = WriteTimes {
+                began,
+                verification: ms(verification),
+                appended: began + ms(appended),
+            };
+            writes.completed(times, began + ms(ended));
+            let requests = &writes.families.requests;
+            let mut phases = PHASES.into_iter();
+            let counted =
+                phases.find(|phase| requests.get_or_create(&PhaseLabel { phase }).get() > 0);
+            assert_eq!(counted, expected, "{row:?}");
+        }
+    }
 
     #[test]
     fn a_slow_request_is_counted_under_its_longest_phase() {

@@ -5,6 +5,8 @@
 //! brokers are probed, because nobody fetches from a broker that leads no partition. Heartbeats
 //! also name the leaders whose links are saturated. On such a link, probes and records are delayed
 //! even though nothing is broken.
+//!
+//! Every broker is also probed now and then to measure its distance, for the slow-write metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,15 +19,19 @@ use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
 use kuorum_transport::{CallError, Clock};
 use tokio::task::coop::consume_budget;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::info;
 
 use super::replica_manager::ReplicaManager;
 use crate::cluster::peers::Peers;
+use crate::cluster::round_trip::RoundTrip;
 use crate::cluster::{Membership, MetadataCache};
+use crate::metrics::Metrics;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a broker whose link works is probed to measure the round trip.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maps each broker whose last probe failed to the broker epoch that it had when the probe began.
 type Failures = BTreeMap<BrokerId, BrokerEpoch>;
@@ -37,6 +43,7 @@ pub(super) struct LinkWatch {
     pub membership: Arc<Membership>,
     pub replicas: Arc<ReplicaManager>,
     pub clock: Clock,
+    pub metrics: Arc<Metrics>,
 }
 
 impl LinkWatch {
@@ -46,24 +53,43 @@ impl LinkWatch {
         let mut ticks = interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut failures, mut applied) = (Failures::new(), self.metadata.subscribe());
+        let mut round_trips = BTreeMap::<BrokerId, (RoundTrip, Instant)>::new();
         loop {
             tokio::select! {
                 biased;
-                Some((broker, epoch, failure)) = probes.next() => {
+                Some((broker, epoch, result)) = probes.next() => {
                     probing.remove(&broker);
-                    match failure {
-                        Some(cause) => record(&mut failures, broker, epoch, &cause),
-                        None => _ = failures.remove(&broker),
+                    match &result {
+                        Err(cause) if self.is_in_doubt(broker, PROBE_TIMEOUT) => {
+                            record(&mut failures, broker, epoch, cause);
+                        }
+                        _ => _ = failures.remove(&broker),
+                    }
+                    if let Ok(took) = result {
+                        let now = Instant::now();
+                        let known = round_trips.entry(broker).or_insert((RoundTrip::default(), now));
+                        known.0.record(took);
+                        known.1 = now;
                     }
                 }
                 _ = ticks.tick() => {
-                    for broker in self.metadata.image().brokers() {
-                        if !self.is_in_doubt(broker.id, PROBE_INTERVAL) {
+                    let image = self.metadata.image();
+                    round_trips.retain(|id, _| image.is_active(*id));
+                    for broker in image.brokers() {
+                        let is_in_doubt = self.is_in_doubt(broker.id, PROBE_INTERVAL);
+                        if !is_in_doubt {
                             failures.remove(&broker.id);
-                        } else if probing.insert(broker.id) {
+                        }
+                        let measured = round_trips.get(&broker.id).map(|(_, at)| at.elapsed());
+                        let is_due = self.is_active_peer(broker.id)
+                            && measured.is_none_or(|age| age >= MEASURE_INTERVAL);
+                        if (is_in_doubt || is_due) && probing.insert(broker.id) {
                             probes.push(self.probe(broker.id, broker.epoch));
                         }
                     }
+                    drop(image);
+                    let longest = round_trips.values().filter_map(|(it, _)| it.estimate()).max();
+                    self.metrics.slow_writes.set_round_trip(longest.unwrap_or_default());
                     self.membership.set_saturated(self.replicas.saturated());
                     self.notify_leaders(&failures).await;
                 }
@@ -91,25 +117,24 @@ impl LinkWatch {
         }
     }
 
-    /// Whether `broker` is an active peer from which no fetcher has received anything for `period`.
-    fn is_in_doubt(&self, broker: BrokerId, period: Duration) -> bool {
-        broker != self.membership.id
-            && self.metadata.image().is_active(broker)
-            && !self.replicas.responded_within(broker, period)
+    fn is_active_peer(&self, broker: BrokerId) -> bool {
+        broker != self.membership.id && self.metadata.image().is_active(broker)
     }
 
-    /// Probes `broker`. Returns its id and epoch, with the error if it seems unreachable.
+    /// Whether `broker` is an active peer from which no fetcher has received anything for `period`.
+    fn is_in_doubt(&self, broker: BrokerId, period: Duration) -> bool {
+        self.is_active_peer(broker) && !self.replicas.responded_within(broker, period)
+    }
+
+    /// Probes `broker`. Returns its id and epoch, and how long it took to answer.
     async fn probe(
         &self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> (BrokerId, BrokerEpoch, Option<CallError>) {
-        let request = ApiVersionsRequest::default();
+    ) -> (BrokerId, BrokerEpoch, Result<Duration, CallError>) {
+        let (request, sent) = (ApiVersionsRequest::default(), Instant::now());
         let answer = self.peers.ask(broker, 0, &request, PROBE_TIMEOUT).await;
-        let failure = answer
-            .err()
-            .filter(|_| self.is_in_doubt(broker, PROBE_TIMEOUT));
-        (broker, epoch, failure)
+        (broker, epoch, answer.map(|_| sent.elapsed()))
     }
 }
 

@@ -271,6 +271,7 @@ impl ReplicaServices {
             membership: membership(),
             replicas: manager(),
             clock: self.clock.clone(),
+            metrics: Arc::clone(&self.metrics),
         };
         let task = stop.clone().run_until_cancelled_owned(links.run());
         supervisor.spawn("link monitor", task.map(drop));
