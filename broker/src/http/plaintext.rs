@@ -10,14 +10,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::rpc::security::HTTP_TLS;
+use kuorum_transport::http::client::MIN_REQUEST_TIMEOUT;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::api::services::BrokerServices;
 use crate::cluster::{ControllerClient, Membership, MetadataCache};
 
-/// Controllers wait one second for the request that is held up meanwhile.
-const TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the controllers may take to answer. It is shorter than a controller's timeout for the
+/// request that is held up meanwhile.
+const TIMEOUT: Duration = MIN_REQUEST_TIMEOUT;
 /// How long the controllers' answers are reused, which bounds the requests that a stranger causes.
 const MAX_AGE: Duration = Duration::from_millis(500);
 

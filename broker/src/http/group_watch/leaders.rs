@@ -15,7 +15,7 @@ use kuorum_metadata::rpc::internal::PATH_OFFSETS;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
-use kuorum_transport::http::client::{Client, read_body};
+use kuorum_transport::http::client::{Client, MIN_REQUEST_TIMEOUT, read_body};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ use crate::replicas::replica_manager::ReplicaManager;
 use kuorum_partition::{Isolation, OffsetQuery, Reader, RemotePart};
 
 /// The base timeout for a request to another broker.
-const DEADLINE: Duration = Duration::from_millis(600);
+const DEADLINE: Duration = MIN_REQUEST_TIMEOUT;
 /// Added to the timeout for each query in the request.
 const TIMEOUT_PER_QUERY: Duration = Duration::from_micros(100);
 /// How long searches by time wait for the archive.

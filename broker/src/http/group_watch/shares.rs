@@ -31,8 +31,9 @@ use crate::coordinators::group_configs::share_settings;
 use live::LiveQuery;
 use progress::Stored;
 
-/// How long a report waits for the share coordinators.
-const STATE_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long a report waits for the share coordinators. A request on a new TLS connection takes four
+/// round trips.
+const STATE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Added to that for each share-partition.
 const TIMEOUT_PER_STATE: Duration = Duration::from_micros(200);
 /// How often leaders are told to load the share-partitions that have dead letters due.

@@ -25,7 +25,7 @@ use super::{BrokerClient, QueryResult, TIMEOUT};
 
 /// The timeout for fetching a broker's health report. The broker has its own, shorter timeout for
 /// the slow parts of the report, so it can still answer in time.
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(1700);
 /// The size limit for a broker's health report. Each list in the report is bounded, but together
 /// the lists can exceed the limit for an ordinary response.
 const MAX_REPORT_BYTES: usize = 32 * 1024 * 1024;

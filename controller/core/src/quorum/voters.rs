@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kuorum_metadata::rpc::{ControllerPeer, VoterSet};
 use kuorum_rules::features::ControllerFeatures;
+use kuorum_transport::http::client::MIN_REQUEST_TIMEOUT;
 
 use super::{ControllerId, ControllerInfo, Quorum, Status};
 
@@ -14,7 +15,7 @@ use super::{ControllerId, ControllerInfo, Quorum, Status};
 /// broker waits for a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long `find_member` waits for a controller that does not answer.
-const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
+const MEMBER_TIMEOUT: Duration = MIN_REQUEST_TIMEOUT;
 
 /// The result of probing a voter's address.
 #[derive(Clone, Debug, PartialEq, Eq)]

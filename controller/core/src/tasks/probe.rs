@@ -25,8 +25,9 @@ const QUICK_PROBES: [Duration; 4] = [
     Duration::from_millis(20),
     Duration::from_millis(40),
 ];
-/// Connect timeout. A live host refuses a connection immediately.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
+/// Connect timeout. A live host refuses a connection within one round trip for each of its
+/// addresses.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// While this controller is active, keeps testing whether the brokers that it has no contact with
 /// refuse connections. Runs until dropped.

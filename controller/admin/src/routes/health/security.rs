@@ -9,14 +9,14 @@ use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_protocol::Timestamp;
-use kuorum_transport::http::client::read_body;
+use kuorum_transport::http::client::{MIN_REQUEST_TIMEOUT, read_body};
 
 use super::Context;
 use super::finding::{Finding, Item};
 use crate::Admin;
 
 /// Timeout for fetching another controller's report on its listeners, certificates and authorizer.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = MIN_REQUEST_TIMEOUT;
 const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
 /// Asks every controller for a report on its listeners, certificates and authorizer. Controllers

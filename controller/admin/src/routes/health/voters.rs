@@ -9,12 +9,13 @@ use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::KUORUM_VERSION;
 use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_rules::features;
+use kuorum_transport::http::client::MIN_REQUEST_TIMEOUT;
 
 use super::finding::{Finding, Item};
 use crate::Admin;
 
 /// Timeout for probing another controller.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = MIN_REQUEST_TIMEOUT;
 /// How many times to check a lagging voter again before reporting it. A healthy follower can lag
 /// briefly, because it learns of a commit only with the next heartbeat.
 const RETRIES: usize = 5;
