@@ -245,12 +245,12 @@ impl Task<'_> {
         };
         let taken = attempt.run().await;
         if let Some(took) = attempt.paused_for {
-            let delay = took.min(self.pause_limit);
+            let delay = took.min(attempt.pause_limit);
             archive
                 .points
                 .0
                 .send_modify(|state| state.status.commit_delay = Some(delay));
-            self.pause_limit = rules::next_pause_limit(self.pause_limit, took);
+            self.pause_limit = rules::next_pause_limit(attempt.pause_limit, took);
         }
         let (point, tails) = taken?;
         self.tails = Arc::new(tails);

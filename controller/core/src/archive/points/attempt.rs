@@ -66,7 +66,9 @@ impl Attempt<'_> {
             metadata_offset: before.offset(),
             excluded: rules::excluded(&before),
         };
+        let sent = Instant::now();
         self.send_all(brokers, &begin).await?;
+        self.pause_limit = rules::fit_pause_limit(self.pause_limit, sent.elapsed());
 
         let (taken_at, began) = (clock.wall(), Instant::now());
         let paused = self.cut(brokers).await;

@@ -28,6 +28,12 @@ pub type Tails = HashMap<Key, (LeaderEpoch, Vec<TailRange>)>;
 /// The last archived contents of each offline partition.
 pub type Older = HashMap<Key, PointPartition>;
 
+/// Raises the time limit of the coordinators' pause to suit distant brokers. The pause has four
+/// steps, and `step` is how long the step before it took. A fifth step is allowed as a margin.
+pub fn fit_pause_limit(limit: Duration, step: Duration) -> Duration {
+    limit.max(5 * step).min(MAX_PAUSE_LIMIT)
+}
+
 /// Coordinators pause while a restore point is taken. Returns the time limit for the next such
 /// pause. `limit` is the previous pause's limit, and `took` is its actual duration.
 pub fn next_pause_limit(limit: Duration, took: Duration) -> Duration {

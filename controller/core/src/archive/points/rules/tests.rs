@@ -202,6 +202,14 @@ fn a_partition_that_is_being_restored_keeps_its_tails_and_needs_no_leader() {
 }
 
 #[test]
+fn the_pause_limit_allows_for_distant_brokers() {
+    let ms = Duration::from_millis;
+    for (limit, step, fitted) in [(250, 2, 250), (250, 150, 750), (250, 4_000, 5_000)] {
+        assert_eq!(fit_pause_limit(ms(limit), ms(step)), ms(fitted));
+    }
+}
+
+#[test]
 fn the_pause_limit_doubles_when_it_runs_out_and_shrinks_again() {
     let ms = Duration::from_millis;
     for (limit, took, next) in [
