@@ -16,6 +16,7 @@ use kuorum_protocol::messages::Request;
 use kuorum_security::Principal;
 use kuorum_transport::Instant;
 
+use crate::api::append_queue::AppendQueue;
 use crate::api::client_library::ClientLibrary;
 use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Meter, Pause};
@@ -55,6 +56,8 @@ pub struct Context {
     pub pending_writes: Arc<PendingWrites>,
     /// The batches that were refused on this connection and that their producers will retry.
     pub refused_batches: Arc<RefusedBatches>,
+    /// The connection's queue of transactional Produce requests, if this request may join it.
+    pub append_queue: Option<Arc<AppendQueue>>,
     /// Tracks when a fetch on this connection was last redirected, that is, given an error that
     /// makes the client look for another leader.
     pub redirects: Arc<Redirects>,
@@ -87,6 +90,7 @@ impl Context {
             connection: 0,
             pending_writes: Arc::default(),
             refused_batches: Arc::default(),
+            append_queue: None,
             redirects: Arc::default(),
             meter: None,
             usage: None,

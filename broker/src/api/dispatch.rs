@@ -23,6 +23,7 @@ use kuorum_protocol::messages::Request;
 use kuorum_security::Principal;
 use kuorum_transport::{Instant, Outcome, Peer, Service, SessionLimits};
 
+use crate::api::append_queue::AppendQueue;
 use crate::api::authenticator::Attempt;
 use crate::api::client_library::{ClientLibrary, may_wait_for_dead_coordinator};
 use crate::api::context::Context;
@@ -60,6 +61,8 @@ pub struct Session {
     connection: u64,
     pending_writes: Arc<PendingWrites>,
     refused_batches: Arc<RefusedBatches>,
+    /// Created by the first transactional Produce request.
+    append_queue: Option<Arc<AppendQueue>>,
     redirects: Arc<Redirects>,
     pause: Pause,
     client_id: Option<Arc<str>>,
@@ -291,6 +294,7 @@ impl Service for Dispatch {
             connection: peer.number,
             pending_writes: Arc::default(),
             refused_batches: Arc::default(),
+            append_queue: None,
             redirects: Arc::default(),
             pause: Pause::default(),
             client_id: None,
@@ -391,6 +395,13 @@ impl Service for Dispatch {
         let limits = self.limits(session);
         if !limits.awaiting_login {
             cx.meter = cx.start_meter(&session.pause, (&request, version), size, began);
+        }
+        // With `acks=0`, an error must close the connection before the next request is handled.
+        if matches!(&request, Request::Produce(it) if it.transactional_id.is_some() && it.acks != 0)
+        {
+            cx.append_queue = Some(Arc::clone(session.append_queue.get_or_insert_default()));
+        } else if let Some(queue) = &session.append_queue {
+            queue.drained().await;
         }
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.

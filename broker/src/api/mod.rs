@@ -1,5 +1,6 @@
 //! The Kafka API: listeners, authentication, request dispatch, authorization, the handlers and the state that they share.
 
+pub mod append_queue;
 pub mod authenticator;
 pub mod authorizer;
 pub mod client_library;

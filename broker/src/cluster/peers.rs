@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::MetadataCache;
 use crate::config::INTERNAL;
 
-/// Maximum number of requests in flight to one broker. Further requests wait.
+/// The default limit of requests in flight to one broker. Further requests wait.
 const MAX_IN_FLIGHT: usize = 32;
 
 /// The connections to other brokers.
@@ -30,6 +30,7 @@ pub struct Peers {
     client_id: String,
     dialer: BrokerDialer,
     metadata: Arc<MetadataCache>,
+    max_in_flight: usize,
     pools: Mutex<HashMap<BrokerId, Arc<Pool>>>,
 }
 
@@ -47,6 +48,7 @@ impl Peers {
             client_id: format!("broker-{me}"),
             dialer,
             metadata,
+            max_in_flight: MAX_IN_FLIGHT,
             pools: Mutex::default(),
         }
     }
@@ -57,7 +59,17 @@ impl Peers {
             client_id: self.client_id.clone(),
             dialer: self.dialer.clone(),
             metadata: Arc::clone(&self.metadata),
+            max_in_flight: self.max_in_flight,
             pools: Mutex::default(),
+        }
+    }
+
+    /// Sets the limit of requests in flight to one broker, for pools that have not been used yet.
+    #[must_use]
+    pub fn with_max_in_flight(self, max_in_flight: usize) -> Self {
+        Self {
+            max_in_flight,
+            ..self
         }
     }
 
@@ -77,7 +89,7 @@ impl Peers {
         let address = self.address(to)?;
         let pool = Arc::clone(self.pools.lock().entry(to).or_insert_with(|| {
             Arc::new(Pool {
-                permits: Semaphore::new(MAX_IN_FLIGHT),
+                permits: Semaphore::new(self.max_in_flight),
                 idle: Mutex::default(),
             })
         }));
@@ -127,10 +139,38 @@ pub(crate) fn post_to(http: &Client, broker: &BrokerImage, path: &str) -> Reques
 
 #[cfg(test)]
 mod tests {
-    use kuorum_transport::SystemNetwork;
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+    use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
+    use kuorum_transport::tcp::Dialed;
+    use kuorum_transport::{Dialing, SystemNetwork};
 
     use super::*;
     use crate::testing::TestBroker;
+
+    /// A network that counts its connections, none of which ever opens.
+    #[derive(Debug, Default)]
+    struct Silent(Mutex<usize>);
+
+    impl Dialing for Silent {
+        fn dial<'a>(&'a self, _: &'a str, _: Option<&'a str>, _: Instant) -> Dialed<'a> {
+            *self.0.lock() += 1;
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn waiting_requests_use_up_only_their_own_slots() {
+        let (broker, network) = (TestBroker::with(&[]).await, Arc::new(Silent::default()));
+        let dialer = BrokerDialer::new(network.clone(), "c1");
+        let metadata = Arc::clone(&broker.services.metadata);
+        let busy = Peers::new(BrokerId(1), dialer, metadata).with_max_in_flight(2);
+        let (own, request) = (busy.with_own_connections(), ApiVersionsRequest::default());
+        let requests = [&busy, &busy, &busy, &busy, &own]
+            .map(|peers| peers.ask(BrokerId(2), 0, &request, Duration::from_secs(60)));
+        assert!(join_all(requests).now_or_never().is_none());
+        assert_eq!(*network.0.lock(), 3);
+    }
 
     #[tokio::test]
     async fn a_connection_to_another_broker_is_refused() {

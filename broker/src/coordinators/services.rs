@@ -14,7 +14,7 @@ use super::shares::state_client::StateClient;
 use super::shares::states::ShareStates;
 use super::transactions::Transactions;
 use super::transactions::markers::{Decided, MarkerSender};
-use super::transactions::verifier::Verifier;
+use super::transactions::verifier::{self, Verifier};
 use crate::cluster::ClusterServices;
 use crate::config::BrokerConfig;
 use crate::replicas::replica_manager::ReplicaManager;
@@ -68,7 +68,8 @@ impl CoordinatorServices {
                 metadata: metadata(),
                 coordinators: Arc::clone(&transactions),
                 producer_ids: Arc::clone(&cluster.producer_ids),
-                peers: Arc::clone(&cluster.peers),
+                peers: (cluster.peers.with_own_connections())
+                    .with_max_in_flight(verifier::MAX_IN_FLIGHT),
             }),
             share_groups: Arc::new(ShareGroups::new(&groups, &share_state, &cluster.peers)),
             markers: Arc::new(MarkerSender {
@@ -78,7 +79,7 @@ impl CoordinatorServices {
                 coordinators: Arc::clone(&transactions),
                 groups: Arc::clone(&groups),
                 replicas: Arc::clone(replicas),
-                peers: Arc::clone(&cluster.peers),
+                peers: cluster.peers.with_own_connections(),
             }),
             groups,
             transactions,

@@ -51,20 +51,32 @@ impl Client {
         version: i16,
         request: &Q,
     ) -> Option<Q::Response> {
+        self.send(version, request).await.await
+    }
+
+    /// Handles a request up to the point at which the server would read the next one. Returns the
+    /// future of its response.
+    pub(crate) async fn send<Q: RequestMessage>(
+        &mut self,
+        version: i16,
+        request: &Q,
+    ) -> impl Future<Output = Option<Q::Response>> + use<Q> {
         let frame = self.frame(version, request);
         let mut outcome = self.dispatch.handle(&mut self.session, frame).await;
-        if let Outcome::Later(pending) = outcome {
-            outcome = pending.await;
+        async move {
+            if let Outcome::Later(pending) = outcome {
+                outcome = pending.await;
+            }
+            let mut bytes: BytesMut = match outcome {
+                Outcome::Reply(response) => response.parts.into_iter().flatten().collect(),
+                Outcome::Silent => return None,
+                other => panic!("{other:?}"),
+            };
+            bytes.advance(4);
+            let mut bytes = bytes.freeze();
+            frame::decode_response_header(Q::API, version, &mut bytes).unwrap();
+            Some(frame::decode_body(version, bytes).unwrap())
         }
-        let mut bytes: BytesMut = match outcome {
-            Outcome::Reply(response) => response.parts.into_iter().flatten().collect(),
-            Outcome::Silent => return None,
-            other => panic!("{other:?}"),
-        };
-        bytes.advance(4);
-        let mut bytes = bytes.freeze();
-        frame::decode_response_header(Q::API, version, &mut bytes).unwrap();
-        Some(frame::decode_body(version, bytes).unwrap())
     }
 
     pub(crate) fn disconnect(self) {

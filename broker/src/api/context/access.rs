@@ -30,7 +30,7 @@ use crate::coordinators::Token;
 use crate::coordinators::shares::groups::ShareGroups;
 use crate::coordinators::shares::led_partition::LedPartition;
 use crate::coordinators::transactions::marker_writer::{PendingMarker, write_marker};
-use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode};
+use crate::coordinators::transactions::verifier::{IdVerifier, Verdicts, VerifyMode};
 use crate::replicas::hosted::Hosted;
 
 type GroupShard = Shard<Token>;
@@ -318,6 +318,11 @@ impl TransactionAccess<'_> {
     ) -> Verdicts {
         let verifier = &self.services.verifier;
         verifier.ask(self.id, producer, partitions, mode).await
+    }
+
+    /// Returns a handle for [`Self::verify`] that can outlive the request's context.
+    pub fn verifier(&self) -> IdVerifier {
+        IdVerifier::new(Arc::clone(&self.services.verifier), self.id)
     }
 
     /// Like [`Self::verify`], but only at the coordinator on this broker.

@@ -177,7 +177,8 @@ pub struct MarkerSender {
     pub coordinators: Arc<Coordinators<Transactions>>,
     pub groups: Arc<Coordinators<Groups>>,
     pub replicas: Arc<ReplicaManager>,
-    pub peers: Arc<Peers>,
+    /// Connections for markers alone. Requests that wait for markers could use up shared ones.
+    pub peers: Peers,
 }
 
 /// Pending markers, grouped by leader.

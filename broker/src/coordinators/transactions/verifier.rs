@@ -24,6 +24,9 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Coordinators;
 
 const VERSION: i16 = 5;
+/// The most requests in flight to one coordinator. It is high because a request can wait there for
+/// a second, and one producer can cause several.
+pub const MAX_IN_FLIGHT: usize = 128;
 
 /// The action that a partition leader requests from the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +47,7 @@ pub struct Verifier {
     pub metadata: Arc<MetadataCache>,
     pub coordinators: Arc<Coordinators<Transactions>>,
     pub producer_ids: Arc<ProducerIds>,
-    pub peers: Arc<Peers>,
+    pub peers: Peers,
 }
 
 impl Verifier {
@@ -139,6 +142,36 @@ impl Verifier {
             led.confirm(WRITE_TIMEOUT).await?;
         }
         Ok(verdicts)
+    }
+}
+
+/// A [`Verifier`] that is limited to one transactional id.
+#[derive(Clone, Debug)]
+pub struct IdVerifier {
+    verifier: Arc<Verifier>,
+    id: Arc<str>,
+}
+
+impl IdVerifier {
+    pub fn new(verifier: Arc<Verifier>, id: &str) -> Self {
+        let id = id.into();
+        Self { verifier, id }
+    }
+
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// See [`Verifier::ask`].
+    pub async fn ask(
+        &self,
+        producer: Producer,
+        partitions: Partitions,
+        mode: VerifyMode,
+    ) -> Verdicts {
+        self.verifier
+            .ask(&self.id, producer, partitions, mode)
+            .await
     }
 }
 

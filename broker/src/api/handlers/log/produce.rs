@@ -1,19 +1,20 @@
 //! Produce (API 0): appends one batch per partition.
 //!
-//! Invariant: all appends finish before the connection's next request starts. Only the wait for
-//! replication or a flush overlaps with later requests. A response acknowledges only records that
-//! the log has kept in the leader epoch in which they were appended.
+//! Invariant: a connection's requests append in the order of their arrival. Only the waits for the
+//! transaction coordinator, for replication and for a flush overlap with later requests. A response
+//! acknowledges only records that the log has kept in the leader epoch in which they were appended.
 
 mod append;
 mod holding;
 mod ordering;
+mod queued;
 mod validation;
 mod verification;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::image::{MetadataImage, TopicImage};
 use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
@@ -34,6 +35,7 @@ use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes;
 use crate::api::refused_batches::SequencedBatch;
 use crate::api::reply::Reply;
+use crate::coordinators::transactions::verifier::IdVerifier;
 use crate::metrics::slow_writes::WriteTimes;
 use crate::replicas::disk_threads::run_blocking;
 use append::{append_one, retry_held};
@@ -59,12 +61,12 @@ pub async fn produce(
     request: ProduceRequest,
     version: i16,
 ) -> Reply<ProduceResponse> {
-    let (began, mut verification) = (Instant::now(), Duration::ZERO);
+    let mut times = WriteTimes::begin();
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
     let timeout = match request.timeout_ms {
-        // With a timeout of zero, Kafka still acknowledges a write to a single replica, because it
-        // has nothing to wait for. Kuorum waits for a flush, so it needs a longer timeout.
+        // Kafka acknowledges a write to a single replica even with a timeout of zero. Kuorum must
+        // flush the write first, so it allows time for that.
         ..=0 if acks == Some(Acks::All) => pending_writes::MAX_WAIT,
         ms => Duration::from_millis(u64::try_from(ms).unwrap_or(0)),
     };
@@ -83,30 +85,27 @@ pub async fn produce(
     if transaction.is_none() && outcome.is_transactional() {
         outcome.refuse_transaction();
     }
-    outcome.append(cx, options, RunOn::RequestThread);
-    if let Some(transaction) = transaction.filter(|_| outcome.is_to_verify()) {
-        let asked = Instant::now();
-        outcome.verify(cx, &transaction, options).await;
-        verification = asked.elapsed();
+    let queue = cx.append_queue.as_ref();
+    if let Some((queue, transaction)) = queue.zip(transaction.as_ref()) {
+        let predecessor = queue.take_last();
+        match predecessor {
+            Some(_) => outcome.take_guards(cx, queue, options),
+            None => outcome.append(cx, options, RunOn::RequestThread),
+        }
+        if predecessor.is_some() || outcome.is_to_verify() {
+            let verifier = transaction.verifier();
+            return outcome.enqueue(cx, (queue, predecessor), verifier, options, times);
+        }
+    } else {
+        if let Some(queue) = queue {
+            queue.drained().await;
+        }
         outcome.append(cx, options, RunOn::RequestThread);
     }
-    if outcome.is_to_do() {
-        // Limit concurrent compression work, which could starve other tasks.
-        let turn = cx.decompression_permits.acquire().await;
-        let turn = turn.expect("the semaphore is never closed");
-        run_blocking(|| outcome.append(cx, options, RunOn::BlockingThread));
-        drop(turn);
-    }
-    if outcome.held_until().is_some() {
-        // Batches rarely wait for a possible change of leader. The future is boxed so that it does
-        // not enlarge the future of every request.
-        Box::pin(outcome.append_held(cx, options)).await;
-    }
-    let times = WriteTimes {
-        began,
-        verification,
-        appended: Instant::now(),
-    };
+    let verifier = (transaction.filter(|_| outcome.is_to_verify())).map(|it| it.verifier());
+    outcome
+        .append_rest(cx, verifier.as_ref(), options, &mut times)
+        .await;
     if !outcome.waits() {
         cx.metrics.slow_writes.completed(times, times.appended);
     }
@@ -128,11 +127,7 @@ pub async fn produce(
         },
         _ if outcome.waits() => {
             let cx = cx.clone();
-            Reply::Later(Box::pin(async move {
-                let settled = outcome.settle().await;
-                cx.metrics.slow_writes.completed(times, Instant::now());
-                settled.build_response(&cx)
-            }))
+            Reply::Later(Box::pin(async move { outcome.respond(&cx, times).await }))
         }
         _ => Reply::Now(outcome.settled().build_response(cx)),
     }
@@ -145,6 +140,21 @@ struct PerTopic<S> {
     /// The topic's id, once it is authorized and found.
     allowed: Option<Allowed<TopicId>>,
     partitions: Vec<(PartitionIndex, S)>,
+}
+
+impl<S> PerTopic<S> {
+    /// Looks the topic up, and checks that the caller may write to it.
+    fn find<'a>(
+        &self,
+        cx: &Context,
+        image: &'a MetadataImage,
+        options: AppendOptions,
+    ) -> Result<Allowed<&'a TopicImage>, NotServed> {
+        match options.version >= TOPIC_IDS_SINCE {
+            true => leaders::topic_by_id(cx, Operation::Write, image, self.id),
+            false => leaders::topic(cx, Operation::Write, image, &self.name),
+        }
+    }
 }
 
 /// The state of every partition of a Produce request while the request is in progress.
@@ -170,9 +180,9 @@ enum State {
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
-    /// The batch repeats one that is in the producer's open transaction. The response waits for
-    /// replication, and for the controllers to confirm that this broker still leads: a deposed
-    /// leader may lack the transaction's marker.
+    /// The batch is a retry within the producer's open transaction. The response waits for
+    /// replication, and for the controllers to confirm that this broker still leads. A deposed
+    /// leader might not know that the transaction has ended.
     Repeated(Appended, [Parked; 2]),
     /// The batch was appended with `acks=1`. The response waits for the flush that makes the batch
     /// visible to consumers, but not beyond the given deadline.
@@ -253,10 +263,7 @@ impl Progress {
             if !states.any(|(_, state)| matches!(state, State::ToDo(..) | State::Held(_))) {
                 continue;
             }
-            let found = match options.version >= TOPIC_IDS_SINCE {
-                true => leaders::topic_by_id(cx, Operation::Write, &image, topic.id),
-                false => leaders::topic(cx, Operation::Write, &image, &topic.name),
-            };
+            let found = topic.find(cx, &image, options);
             topic.allowed = found.ok().map(|found| found.with(found.id));
             for (index, state) in &mut topic.partitions {
                 let records = match state {
@@ -281,6 +288,42 @@ impl Progress {
                 state.track_refusal(cx, sequenced);
             }
         }
+    }
+
+    /// Appends the batches that [`Self::append`] has left, because they need verification, a thread
+    /// that may block, or the end of a hold.
+    async fn append_rest(
+        &mut self,
+        cx: &Context,
+        verifier: Option<&IdVerifier>,
+        options: AppendOptions,
+        times: &mut WriteTimes,
+    ) {
+        // The two rare waits are boxed, so that they do not enlarge the future of every request.
+        if let Some(verifier) = verifier.filter(|_| self.is_to_verify()) {
+            let asked = Instant::now();
+            Box::pin(self.verify(cx, verifier, options)).await;
+            times.verification += asked.elapsed();
+            self.append(cx, options, RunOn::RequestThread);
+        }
+        if self.is_to_do() {
+            // Limit concurrent compression work, which could starve other tasks.
+            let turn = cx.decompression_permits.acquire().await;
+            let turn = turn.expect("the semaphore is never closed");
+            run_blocking(|| self.append(cx, options, RunOn::BlockingThread));
+            drop(turn);
+        }
+        if self.held_until().is_some() {
+            Box::pin(self.append_held(cx, options)).await;
+        }
+        times.appended = Instant::now();
+    }
+
+    /// Waits for the result of every partition, and builds the response.
+    async fn respond(self, cx: &Context, times: WriteTimes) -> ProduceResponse {
+        let settled = self.settle().await;
+        cx.metrics.slow_writes.completed(times, Instant::now());
+        settled.build_response(cx)
     }
 
     fn is_to_do(&self) -> bool {

@@ -4,6 +4,7 @@ mod endings;
 mod exactly_once;
 mod fencing;
 mod producing;
+mod queued;
 mod routine;
 
 use std::sync::Arc;

@@ -31,9 +31,33 @@ use crate::replicas::hosted::Hosted;
 /// produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// Checks a batch and appends it. If the batch's transaction must first be verified, or the batch
-/// must be validated on a thread that may block, appends nothing and returns a `State` that says
-/// so.
+/// Checks that a partition takes this batch now, without looking at its records. Returns the
+/// partition's replica, the `acks`, and how the batch relates to those that were refused.
+pub(super) fn admit_one(
+    cx: &Context,
+    (topic, index): (Allowed<&TopicImage>, PartitionIndex),
+    records: &Bytes,
+    sequenced: Option<&SequencedBatch<'_>>,
+    options: AppendOptions,
+) -> Result<(Arc<Hosted>, Acks, Order), PartitionError> {
+    if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
+        return Err(PartitionError::Internal);
+    }
+    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
+    let acks = options.acks.ok_or(PartitionError::Acks)?;
+    hosted.admit(acks).map_err(PartitionError::Partition)?;
+    let order = sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch));
+    // A batch that was refused here may since have been stored by another leader. If the log has
+    // all of the producer's earlier batches, this one overtakes nothing.
+    let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
+    if order == Order::Overtakes && !BatchView::parse(records).is_ok_and(follows) {
+        return Err(PartitionError::Overtakes);
+    }
+    Ok((hosted, acks, order))
+}
+
+/// Checks a batch and appends it. If the batch first needs verification, or a thread that may
+/// block, appends nothing and returns a `State` that says so.
 pub(super) fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -43,32 +67,13 @@ pub(super) fn append_one(
     options: AppendOptions,
     validator: &mut Validator,
 ) -> Result<State, PartitionError> {
-    if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
-        return Err(PartitionError::Internal);
-    }
-    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
-    let acks = options.acks.ok_or(PartitionError::Acks)?;
+    // This comes first, so that a broker that is not the leader spends no time on validation.
+    let (hosted, acks, order) = admit_one(cx, (topic, index), &records, sequenced, options)?;
     let now = cx.clock.now();
-    // First check that the partition accepts writes, so that a broker that is not the leader does
-    // not spend time validating the batch.
-    hosted.admit(acks).map_err(PartitionError::Partition)?;
-    let order = sequenced.map_or(Order::Unrelated, |batch| cx.refused_batches.order(batch));
-    // If an earlier batch of the producer was refused here, it may since have been retried at
-    // another leader. So this batch may be appended if the log already has all of the producer's
-    // earlier batches.
-    let follows = |batch| hosted.with(|partition, _| partition.has_predecessors_of(&batch));
-    if order == Order::Overtakes && !BatchView::parse(&records).is_ok_and(follows) {
-        return Err(PartitionError::Overtakes);
-    }
     if guard.is_none()
-        && let Some((guard, producer)) = verification::to_verify(cx, &hosted, &records, options)
+        && let Some(unverified) = verification::to_verify(cx, &hosted, &records, options)
     {
-        return Ok(State::ToVerify(verification::Unverified {
-            records,
-            guard,
-            producer,
-            topic: Arc::clone(&hosted.topic),
-        }));
+        return Ok(State::ToVerify(unverified));
     }
     let machine_time = cx.clock.machine_now().wall;
     let limits = cx

@@ -1,7 +1,7 @@
 //! Verifies a transaction's first batch in each partition with its coordinator (KIP-890).
 //!
-//! Invariant: the coordinator is called once for all partitions of a request, and never under a
-//! partition lock.
+//! Invariant: a batch's guard is taken before the coordinator is asked about it. The coordinator is
+//! never asked under a partition lock.
 
 use std::sync::Arc;
 
@@ -9,34 +9,35 @@ use bytes::Bytes;
 use kuorum_coordinator::transaction::{Partitions, Producer};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::BatchView;
+use kuorum_replication::acks::Acks;
+use tokio::time::timeout_at;
 
 use super::{
     ABORTABLE_ERROR_SINCE, AppendOptions, IMPLICIT_ADD_SINCE, PartitionError, Progress, State,
 };
-use crate::api::context::{Context, TransactionAccess};
+use crate::api::context::Context;
 use crate::api::handlers::transaction::is_verified;
 use crate::api::refused_batches::SequencedBatch;
-use crate::coordinators::transactions::verifier::VerifyMode;
+use crate::coordinators::transactions::verifier::{IdVerifier, Verdicts, VerifyMode};
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::VerificationGuard;
 
 /// A batch that begins a transaction in its partition.
 pub(super) struct Unverified {
-    pub(super) records: Bytes,
-    pub(super) guard: VerificationGuard,
-    pub(super) producer: Producer,
-    pub(super) topic: Arc<str>,
+    records: Bytes,
+    guard: VerificationGuard,
+    producer: Producer,
+    topic: Arc<str>,
 }
 
-/// If the transaction coordinator must confirm that this partition is in the producer's transaction
-/// before the batch is handled, returns a guard for that verification and the producer's id and
-/// epoch. Otherwise returns `None`.
+/// Takes a guard for the batch, if the coordinator must first confirm that this partition is in the
+/// producer's transaction.
 pub(super) fn to_verify(
     cx: &Context,
     hosted: &Arc<Hosted>,
     records: &Bytes,
     options: AppendOptions,
-) -> Option<(VerificationGuard, Producer)> {
+) -> Option<Unverified> {
     let batch = BatchView::parse(records).ok()?;
     // Skip control batches and corrupt batches too. Validation will reject them, so they must not
     // cause the partition to be added to a transaction.
@@ -52,7 +53,37 @@ pub(super) fn to_verify(
         id: batch.producer_id(),
         epoch: batch.producer_epoch(),
     };
-    Some((guard?, producer))
+    Some(Unverified {
+        guard: guard?,
+        records: records.clone(),
+        producer,
+        topic: Arc::clone(&hosted.topic),
+    })
+}
+
+impl AppendOptions {
+    pub(super) fn verify_mode(self) -> VerifyMode {
+        match self.version >= IMPLICIT_ADD_SINCE {
+            true => VerifyMode::Add,
+            false => VerifyMode::Verify,
+        }
+    }
+
+    /// Whether the broker's settings exempt this request from verification.
+    fn is_trusted(self, cx: &Context) -> bool {
+        self.verify_mode() == VerifyMode::Verify && !is_verified(cx)
+    }
+
+    /// Waits for the coordinator's answer. Returns `None` if the request's timeout ends first. As
+    /// in Kafka, that timeout applies only with `acks=all`.
+    pub(super) async fn in_time<F: Future>(self, cx: &Context, answer: F) -> Option<F::Output> {
+        match self.acks {
+            Some(Acks::All) => timeout_at(cx.clock.instant(self.deadline), answer)
+                .await
+                .ok(),
+            _ => Some(answer.await),
+        }
+    }
 }
 
 /// Converts an error from the transaction coordinator to one that clients of this Produce version
@@ -76,9 +107,8 @@ pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> Err
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
         | ErrorCode::RequestTimedOut => ErrorCode::NotEnoughReplicas,
-        // The partition leader has found the partition and may write to it. So the three errors
-        // below only mean that the transaction coordinator's metadata differs from the leader's for
-        // now, and the producer should retry.
+        // This leader has already accepted the partition. So these errors only mean that the
+        // coordinator's metadata is older or newer, and the producer should retry.
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::OperationNotAttempted
         | ErrorCode::PolicyViolation => ErrorCode::NotEnoughReplicas,
@@ -112,47 +142,72 @@ impl Progress {
             .any(|state| matches!(state, State::ToVerify(_)))
     }
 
-    /// Asks the transaction coordinator, in one call, to verify (or add to the transaction) each
-    /// partition in which this request has the transaction's first batch.
+    /// Asks the transaction coordinator about all unverified batches in one call.
     pub(super) async fn verify(
         &mut self,
         cx: &Context,
-        transaction: &TransactionAccess<'_>,
+        verifier: &IdVerifier,
         options: AppendOptions,
     ) {
-        let mut producer = None;
+        let mut verdicts = None;
+        if let Some((producer, partitions)) = self.question(cx, options) {
+            let answer = verifier.ask(producer, partitions, options.verify_mode());
+            verdicts = options.in_time(cx, answer).await;
+        }
+        self.apply_verdicts(cx, verdicts.as_ref(), options);
+    }
+
+    /// Returns the producer and the partitions to ask the coordinator about, if any.
+    pub(super) fn question(
+        &self,
+        cx: &Context,
+        options: AppendOptions,
+    ) -> Option<(Producer, Partitions)> {
+        let producer = self
+            .unverified_producer()
+            .filter(|_| !options.is_trusted(cx))?;
         let mut partitions = Partitions::new();
         for (index, state) in self.topics.iter().flat_map(|topic| &topic.partitions) {
             if let State::ToVerify(batch) = state
-                && *producer.get_or_insert(batch.producer) == batch.producer
+                && batch.producer == producer
             {
                 let topic = partitions.entry(batch.topic.to_string()).or_default();
                 topic.insert(*index);
             }
         }
-        let Some(producer) = producer else {
+        Some((producer, partitions))
+    }
+
+    /// Returns the producer of the first unverified batch. A request has only one transactional id,
+    /// so the batches of any other producer are refused.
+    fn unverified_producer(&self) -> Option<Producer> {
+        self.states().find_map(|state| match state {
+            State::ToVerify(batch) => Some(batch.producer),
+            _ => None,
+        })
+    }
+
+    /// Makes each unverified batch ready to append, or refuses it. `verdicts` is `None` if the
+    /// coordinator was not asked, or has not answered in time.
+    pub(super) fn apply_verdicts(
+        &mut self,
+        cx: &Context,
+        verdicts: Option<&Verdicts>,
+        options: AppendOptions,
+    ) {
+        let Some(producer) = self.unverified_producer() else {
             return;
-        };
-        let mode = match options.version >= IMPLICIT_ADD_SINCE {
-            true => VerifyMode::Add,
-            false => VerifyMode::Verify,
-        };
-        let verdicts = match mode == VerifyMode::Verify && !is_verified(cx) {
-            true => None,
-            false => Some(transaction.verify(producer, partitions, mode).await),
         };
         for topic in &mut self.topics {
             for (index, state) in &mut topic.partitions {
                 let State::ToVerify(batch) = state else {
                     continue;
                 };
-                let run_on = (batch.topic.to_string(), *index);
-                let verdict = match &verdicts {
+                let verdict = match verdicts {
                     _ if batch.producer != producer => Err(ErrorCode::InvalidProducerIdMapping),
-                    None => Ok(()),
-                    Some(verdicts) => verdicts
-                        .get(&run_on)
-                        .copied()
+                    None if options.is_trusted(cx) => Ok(()),
+                    _ => verdicts
+                        .and_then(|it| it.get(&(batch.topic.to_string(), *index)).copied())
                         .unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)),
                 };
                 let records = std::mem::take(&mut batch.records);
