@@ -4,7 +4,7 @@
 //! Invariant: requests are handled using only state that a new coordinator would reach too. That is
 //! the state committed in the log, or its completion once all markers are written. While a state
 //! change or transaction markers are still being written for a transactional id, further requests
-//! for that id wait briefly.
+//! for that id wait.
 //!
 //! Invariant: a transaction's completion is in the log before the id's next state, so markers are
 //! never resent once the next transaction is open (docs/adr/0031-completion-is-recorded-later.md).
@@ -29,8 +29,13 @@ use crate::machine::{self, Machine, Write};
 pub use points::UnfinishedCommit;
 
 /// How long a request waits for the previous operation on its transactional id before it fails with
-/// CONCURRENT_TRANSACTIONS. A short wait here is faster than the client's backoff and retry.
-const MAX_WAIT: Duration = Duration::from_millis(100);
+/// CONCURRENT_TRANSACTIONS. Waiting here is faster than the client's backoff and retry, and markers
+/// take several round trips between distant brokers.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a request that adds a closed topic is delayed before it fails. The delay only slows the
+/// client's retries, because nothing wakes the request when the topic reopens.
+const CLOSED_TOPIC_WAIT: Duration = Duration::from_millis(100);
 
 /// How long a `CompleteCommit` or `CompleteAbort` record waits to share a write with the id's next
 /// state. If the coordinator moves meanwhile, its successor sends the markers again.
@@ -183,7 +188,8 @@ impl<T> Shard<T> {
                 self.enqueue(id, Waiting { until, ..waiting });
             }
             Decision::Record(next, _) if self.enters_closed_topic(id, &next) => {
-                self.enqueue(id, waiting);
+                let until = waiting.until.min(now.monotonic + CLOSED_TOPIC_WAIT);
+                self.enqueue(id, Waiting { until, ..waiting });
             }
             Decision::Record(next, response) => {
                 let then = match waiting.request {

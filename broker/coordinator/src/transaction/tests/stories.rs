@@ -58,15 +58,16 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
 }
 
 #[test]
-fn who_begins_again_at_once_waits_a_moment_for_the_transaction_before() {
+fn the_next_transaction_waits_up_to_a_second_for_the_markers() {
     for is_soon in [true, false] {
         let mut world = ongoing();
         world.request(end(producer(99, 0), true, 2));
         let next = producer(99, 1);
         let adds = world.ask_later(add(next, partitions(&[("a", &[0])])));
+        world.pass(Duration::from_millis(999));
         assert_eq!(world.response(adds), None);
         if !is_soon {
-            world.pass(Duration::from_millis(100));
+            world.pass(Duration::from_millis(1));
             let error = ErrorCode::ConcurrentTransactions;
             assert_eq!(world.response(adds), Some(Err(error)));
         }
