@@ -169,9 +169,9 @@ impl Coordinators<Transactions> {
 
     async fn handle_once(&self, id: &str, ask: Request) -> Result<Response, ErrorCode> {
         let led = self.shard_of(id)?;
-        // If the producer's epoch does not rise with each transaction, a deposed coordinator could
-        // mistake the EndTxn of a later transaction for a retry, and report success without writing
-        // anything.
+        // In the older protocol, a retried EndTxn looks like the EndTxn of the next transaction. A
+        // deposed coordinator could confirm an outcome that it never wrote, so a response that
+        // needed no write waits until the controllers confirm this coordinator.
         let ends_in_same_epoch = matches!(&ask, Request::End(end) if end.version < RAISES_EPOCHS);
         let mut is_repeated_end = false;
         let response = self.ask(id, Some(WRITE_TIMEOUT), |shard, token, now, fx| {

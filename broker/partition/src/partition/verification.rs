@@ -129,12 +129,12 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.begin(batch, first, now))
     }
 
-    /// Returns a guard if the log would reject this transactional batch and its producer has no
-    /// open transaction here. The guard makes the caller verify the transaction with its
-    /// coordinator before rejecting the batch, as Kafka does. A fenced producer then gets a fencing
-    /// error instead of a sequence error. The guard does not allow an append. A reused sequence
-    /// needs no guard: its error already sends the producer to the coordinator, and verifying a
-    /// delayed batch could begin a transaction.
+    /// Returns a guard if the log would reject this batch, and its producer has no open transaction
+    /// here. The caller then asks the coordinator first, as Kafka does, so that a fenced producer
+    /// gets a fencing error instead of a sequence error. This guard allows no append.
+    ///
+    /// A batch with a reused sequence gets no guard. It may be a delayed copy, and verifying it
+    /// could begin a transaction.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = (self.local_producers().check(batch))
             .is_err_and(|error| !matches!(error, AppendError::ReusedSequence { .. }));
