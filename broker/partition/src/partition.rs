@@ -29,6 +29,7 @@ mod space;
 mod status;
 #[cfg(test)]
 mod tests;
+mod streaming;
 mod transactions;
 mod verification;
 

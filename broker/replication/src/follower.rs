@@ -1,5 +1,6 @@
 //! The follower's state for one partition: truncate to where the log diverges from the leader's,
-//! compare the last batch if the log was just opened, then fetch.
+//! compare the last batch if the log was just opened, then fetch. After a successful fetch, the
+//! follower may [stream](crate::stream).
 //!
 //! Invariant: every new leader epoch starts in the `Truncating` phase, even under the same leader
 //! (KAFKA-7164). A response is ignored if the leader epoch or the log end has changed, or the log
@@ -13,6 +14,7 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Monotonic, Offset};
 
 use crate::assignment::Durability;
+use crate::stream::StreamId;
 
 /// The state of the local log that the follower's decisions depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +32,8 @@ pub struct LogView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub leader_epoch: LeaderEpoch,
-    /// A counter that is incremented whenever the follower's log is truncated or discarded, so that
-    /// responses to earlier requests can be recognized as stale.
+    /// A counter that is incremented whenever the follower's log is truncated or discarded, or its
+    /// stream ends, so that responses to earlier requests can be recognized as stale.
     pub generation: u64,
     /// The log end at the time of a fetch, or −1 for an `OffsetsForLeaderEpoch` request.
     pub offset: Offset,
@@ -40,6 +42,29 @@ pub struct Ticket {
     /// The epoch that an `OffsetsForLeaderEpoch` request asks about, or the last fetched epoch that
     /// a fetch carries; −1 if there is none.
     pub epoch: LeaderEpoch,
+}
+
+impl Ticket {
+    /// Returns the ticket of a frame that the leader read from `offset` for `stream`.
+    #[must_use]
+    pub fn of_frame(stream: StreamId, offset: Offset) -> Self {
+        Self {
+            leader_epoch: stream.leader_epoch,
+            generation: stream.generation,
+            offset,
+            compares: false,
+            epoch: LeaderEpoch::UNKNOWN,
+        }
+    }
+
+    /// Returns the stream that a report or a frame with this ticket belongs to.
+    #[must_use]
+    pub fn stream(&self) -> StreamId {
+        StreamId {
+            leader_epoch: self.leader_epoch,
+            generation: self.generation,
+        }
+    }
 }
 
 /// The next request to send to the leader.
@@ -64,6 +89,17 @@ pub enum FollowerStep {
     /// The follower sends no request for now, because there is no leader, its fetched records are
     /// not flushed yet, or it is backing off after an error.
     Nothing,
+}
+
+impl FollowerStep {
+    /// Returns the ticket of the request, if there is a request.
+    #[must_use]
+    pub fn ticket(&self) -> Option<Ticket> {
+        match self {
+            Self::EpochEnd { ticket, .. } | Self::Fetch { ticket, .. } => Some(*ticket),
+            Self::Nothing => None,
+        }
+    }
 }
 
 /// The truncation that a response requires.
@@ -134,6 +170,9 @@ pub struct Follower {
     phase: Phase,
     history: History,
     generation: u64,
+    /// The generation in which the last fetch succeeded, or `None` after a failure. The follower
+    /// may stream only in that generation.
+    fetched_in: Option<u64>,
     not_before: Monotonic,
 }
 
@@ -155,6 +194,7 @@ impl Follower {
             phase: Self::first_phase(),
             history: History::Same,
             generation: generation + 1,
+            fetched_in: None,
             not_before: Monotonic::default(),
         }
     }
@@ -278,6 +318,34 @@ impl Follower {
         }
     }
 
+    /// Returns the report that starts or continues this follower's stream. It has the form of a
+    /// fetch from the end of the stored records, which may be before the log end. Returns `None`
+    /// until a fetch has shown that the log continues the leader's.
+    #[must_use]
+    pub fn next_report(&self, log: &LogView, durability: Durability) -> Option<FollowerStep> {
+        let offset = match Self::awaits_flush(log, durability) {
+            true => log.flushed_end,
+            false => log.log_end,
+        };
+        let last_fetched_epoch = self.last_fetched_epoch(log);
+        (self.fetched_in == Some(self.generation)).then(|| FollowerStep::Fetch {
+            leader: self.leader,
+            offset,
+            last_fetched_epoch,
+            current_leader_epoch: self.leader_epoch,
+            log_start: log.log_start,
+            ticket: self.ticket(offset, last_fetched_epoch),
+        })
+    }
+
+    /// Ends the stream that `ticket` names, if it is the current one. Its remaining frames are then
+    /// stale, and the next stream can start only after another fetch.
+    pub fn end_stream(&mut self, ticket: &Ticket) {
+        if ticket.leader_epoch == self.leader_epoch && ticket.generation == self.generation {
+            self.generation += 1;
+        }
+    }
+
     fn must_compare(&self, log: &LogView) -> bool {
         self.history != History::Same && log.log_start < log.log_end
     }
@@ -290,7 +358,9 @@ impl Follower {
     /// Returns the newest leader epoch in the local log, which the follower sends in a fetch so
     /// that the leader can detect divergence (KIP-595). Returns `None` while the follower is still
     /// looking for where to truncate.
-    #[cfg_attr(feature = "mutations", without(NoTruncation | StaleAnswersAppended => None))]
+    #[cfg_attr(feature = "mutations", without(
+        NoTruncation | StaleAnswersAppended | StaleFramesAppended => None
+    ))]
     fn last_fetched_epoch(&self, log: &LogView) -> Option<LeaderEpoch> {
         match self.phase {
             Phase::Fetching => log.latest_epoch,
@@ -414,6 +484,7 @@ impl Follower {
     /// Handles a fetch response without divergence, whether or not it has records.
     pub fn on_fetched(&mut self) {
         (self.phase, self.history) = (Phase::Fetching, History::Same);
+        self.fetched_in = Some(self.generation);
     }
 
     /// Handles a failed request to the leader. The caller must first check with `is_current` that
@@ -424,6 +495,7 @@ impl Follower {
         log: &LogView,
         now: Monotonic,
     ) -> TruncationAction {
+        self.fetched_in = None;
         match failure {
             FetchFailure::OutOfRange {
                 leader_log_start: Some(start),

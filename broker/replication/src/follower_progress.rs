@@ -1,4 +1,4 @@
-//! The leader's record of one follower's progress, derived from its fetch requests.
+//! The leader's record of one follower's progress, derived from its fetches and reports.
 //!
 //! Invariant: only fetches in the current leader epoch count. A new leader epoch or a new
 //! incarnation of the follower resets the progress.
@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use kuorum_protocol::{BrokerEpoch, Monotonic, Offset};
+
+use crate::leader::FollowerFetch;
 
 /// One follower's position in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,16 +19,17 @@ pub struct FollowerProgress {
     /// The follower's log start offset. `None` until it fetches in this epoch.
     log_start: Option<Offset>,
     last_caught_up: Option<Monotonic>,
-    last_fetch: Option<LastFetch>,
+    last_fetch: Option<Monotonic>,
+    target: Option<Target>,
+    kept_up: bool,
 }
 
+/// The leader's log end at an earlier fetch, taken before reading any records. A follower that
+/// reaches this offset was caught up at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LastFetch {
+struct Target {
     at: Monotonic,
-    /// The leader's log end when the follower's last fetch was handled, taken before reading any
-    /// records.
     leader_end: Offset,
-    kept_up: bool,
 }
 
 impl FollowerProgress {
@@ -41,6 +44,8 @@ impl FollowerProgress {
             log_start: None,
             last_caught_up: in_sync_since,
             last_fetch: None,
+            target: None,
+            kept_up: false,
         }
     }
 
@@ -70,14 +75,14 @@ impl FollowerProgress {
     /// Returns the time of the follower's last fetch.
     #[must_use]
     pub fn last_fetch(&self) -> Option<Monotonic> {
-        self.last_fetch.map(|fetch| fetch.at)
+        self.last_fetch
     }
 
     /// Returns whether the follower's last fetch offset had reached the log end that the leader had
-    /// at the follower's previous fetch.
+    /// at an earlier fetch of the follower.
     #[must_use]
     pub fn kept_up(&self) -> bool {
-        self.last_fetch.is_some_and(|fetch| fetch.kept_up)
+        self.kept_up
     }
 
     /// Returns the last time the follower was caught up.
@@ -86,34 +91,44 @@ impl FollowerProgress {
         self.last_caught_up
     }
 
-    /// Records a fetch at offset `from`, which confirms that the follower has all earlier offsets.
-    /// `leader_end` must be the leader's log end as sampled before reading records for this fetch.
-    /// A later sample would let concurrent appends make the follower appear to lag.
-    pub(crate) fn on_fetch(
-        &mut self,
-        now: Monotonic,
-        broker_epoch: BrokerEpoch,
-        from: Offset,
-        leader_end: Offset,
-    ) {
-        if broker_epoch != self.broker_epoch && broker_epoch > self.broker_epoch {
-            self.restart(broker_epoch);
+    /// Records a fetch or a report, which confirms that the follower has all offsets before
+    /// `fetch.from`.
+    pub(crate) fn on_fetch(&mut self, now: Monotonic, fetch: &FollowerFetch) {
+        let (from, leader_end) = (fetch.from, fetch.leader_end);
+        if fetch.broker_epoch > self.broker_epoch {
+            self.restart(fetch.broker_epoch);
+        }
+        // A log only grows while it is streamed. So a report with a lower offset belongs to an
+        // ended stream, and was overtaken by a fetch on another connection.
+        if fetch.cursor.is_some() && Some(from) < self.log_end {
+            return;
         }
         let caught_up = self.caught_up_at(now, from, leader_end);
-        let kept_up = from >= self.last_fetch.map_or(leader_end, |last| last.leader_end);
+        self.kept_up = from >= self.target.map_or(leader_end, |target| target.leader_end);
         self.last_caught_up = self.last_caught_up.max(caught_up);
         self.log_end = Some(from);
-        self.last_fetch = Some(LastFetch {
-            at: now,
-            leader_end,
-            kept_up,
-        });
+        self.last_fetch = Some(now);
+        if !self.is_target_in_flight(fetch) {
+            self.target = Some(Target {
+                at: now,
+                leader_end,
+            });
+        }
     }
 
-    /// Returns when a follower that fetches at offset `from` was last caught up. Returns `now` if
-    /// `from` has reached the leader's current log end. Returns the time of the follower's previous
-    /// fetch if `from` has reached the log end that the leader had at that time. Returns `None` in
-    /// all other cases.
+    /// Returns whether the records up to the target have been streamed but not reported yet. The
+    /// target must then stay: a streaming follower reports many times per round trip, and would
+    /// never reach a target that moved with each report.
+    #[cfg_attr(feature = "mutations", without(StreamingFollowersLeave => false))]
+    fn is_target_in_flight(&self, fetch: &FollowerFetch) -> bool {
+        let (Some(target), Some(cursor)) = (self.target, fetch.cursor) else {
+            return false;
+        };
+        fetch.from < target.leader_end && target.leader_end <= cursor
+    }
+
+    /// Returns when a follower that fetches at offset `from` was last caught up: `now` if `from` has
+    /// reached the leader's current log end, or the target's time if `from` has reached the target.
     #[cfg_attr(feature = "mutations", without(
         IdleFollowersLeave if self.log_end == Some(from) => None
     ))]
@@ -121,10 +136,8 @@ impl FollowerProgress {
         if from >= leader_end {
             return Some(now);
         }
-        match self.last_fetch {
-            Some(last) if from >= last.leader_end => Some(last.at),
-            _ => None,
-        }
+        let reached = self.target.filter(|target| from >= target.leader_end);
+        reached.map(|target| target.at)
     }
 
     /// Resets the follower's progress after its broker has restarted, because it may have lost
@@ -140,6 +153,8 @@ impl FollowerProgress {
             log_start: None,
             last_caught_up: self.last_caught_up.filter(|_| first_heard),
             last_fetch: None,
+            target: None,
+            kept_up: false,
         };
     }
 
@@ -165,6 +180,57 @@ mod tests {
 
     fn at(seconds: u64) -> Monotonic {
         Monotonic(Duration::from_secs(seconds))
+    }
+
+    fn fetch(broker_epoch: i64, from: i64, leader_end: i64) -> FollowerFetch {
+        FollowerFetch {
+            broker: kuorum_protocol::BrokerId(2),
+            broker_epoch: BrokerEpoch(broker_epoch),
+            from: Offset(from),
+            leader_end: Offset(leader_end),
+            cursor: None,
+        }
+    }
+
+    fn report(from: i64, cursor: i64, leader_end: i64) -> FollowerFetch {
+        FollowerFetch {
+            cursor: Some(Offset(cursor)),
+            ..fetch(7, from, leader_end)
+        }
+    }
+
+    /// The leader appends ten records a second, and the follower reports every second.
+    #[test]
+    fn a_streaming_follower_is_caught_up_while_it_stores_all_that_the_leader_had() {
+        // Each row gives the follower's stored end and its stream's cursor for a leader's log end.
+        type Row = (&'static str, fn(i64) -> (i64, i64), bool);
+        let rows: [Row; 5] = [
+            ("three seconds away", |end| (end - 30, end), true),
+            ("forty seconds away", |end| (end - 400, end), false),
+            ("sent everything, stores nothing", |end| (0, end), false),
+            ("at half the speed", |end| (end / 2, end), false),
+            ("a steady backlog", |end| (end - 50, end - 20), false),
+        ];
+        for (name, position, expected) in rows {
+            let mut progress = FollowerProgress::not_fetched_yet(Some(at(100)));
+            for second in 100..200 {
+                let leader_end = 10 * second as i64;
+                let (from, cursor) = position(leader_end);
+                progress.on_fetch(at(second), &report(from, cursor, leader_end));
+            }
+            let found = progress.is_caught_up(at(200), Offset(2_000), LAG);
+            assert_eq!(found, expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_fetch_lowers_the_progress() {
+        let mut progress = FollowerProgress::not_fetched_yet(None);
+        progress.on_fetch(at(1), &fetch(7, 10, 10));
+        progress.on_fetch(at(2), &report(8, 10, 10));
+        assert_eq!(progress.log_end(), Some(Offset(10)));
+        progress.on_fetch(at(3), &fetch(7, 8, 10));
+        assert_eq!(progress.log_end(), Some(Offset(8)));
     }
 
     /// Checks whether a follower counts as caught up. Each row holds a name, the follower's fetches
@@ -205,12 +271,7 @@ mod tests {
         for (story, fetches, (second, end), expected) in rows {
             let mut progress = FollowerProgress::not_fetched_yet(None);
             for (second, from, leader_end) in *fetches {
-                progress.on_fetch(
-                    at(*second),
-                    BrokerEpoch(7),
-                    Offset(*from),
-                    Offset(*leader_end),
-                );
+                progress.on_fetch(at(*second), &fetch(7, *from, *leader_end));
             }
             let is = progress.is_caught_up(at(*second), Offset(*end), LAG);
             assert_eq!(is, *expected, "{story}");
@@ -220,9 +281,9 @@ mod tests {
     #[test]
     fn a_new_incarnation_starts_over() {
         let mut progress = FollowerProgress::not_fetched_yet(Some(at(0)));
-        progress.on_fetch(at(1), BrokerEpoch(7), Offset(10), Offset(10));
+        progress.on_fetch(at(1), &fetch(7, 10, 10));
         assert_eq!(progress.last_caught_up(), Some(at(1)));
-        progress.on_fetch(at(2), BrokerEpoch(9), Offset(0), Offset(10));
+        progress.on_fetch(at(2), &fetch(9, 0, 10));
         assert_eq!(progress.last_caught_up(), None);
         assert_eq!(progress.log_end(), Some(Offset(0)));
     }
@@ -230,7 +291,7 @@ mod tests {
     #[test]
     fn the_benefit_of_the_doubt_survives_the_first_word() {
         let mut progress = FollowerProgress::not_fetched_yet(Some(at(5)));
-        progress.on_fetch(at(6), BrokerEpoch(7), Offset(3), Offset(10));
+        progress.on_fetch(at(6), &fetch(7, 3, 10));
         assert!(progress.is_caught_up(at(35), Offset(10), LAG));
         assert!(!progress.is_caught_up(at(36), Offset(10), LAG));
     }

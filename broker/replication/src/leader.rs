@@ -44,7 +44,7 @@ pub struct Step {
     pub proposal: Option<IsrProposal>,
 }
 
-/// A follower's fetch, already checked to be in range and not diverging.
+/// A follower's fetch or report, already checked to be in range and not diverging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
     pub broker: BrokerId,
@@ -55,6 +55,8 @@ pub struct FollowerFetch {
     pub from: Offset,
     /// The leader's log end, taken before anything was read for this fetch.
     pub leader_end: Offset,
+    /// For a report, how far the follower's stream has been sent. `None` for a fetch.
+    pub cursor: Option<Offset>,
 }
 
 /// Why a follower's fetch does not count as progress and must not receive records.
@@ -316,21 +318,19 @@ impl Leader {
             broker,
             broker_epoch,
             from,
-            leader_end,
+            ..
         } = fetch;
         assert!(
             from <= self.ends.log_end,
             "a follower cannot have more than its leader"
         );
-        if self.is_replaced(broker, broker_epoch) {
-            return Err(FetchRefused::StaleBrokerEpoch);
-        }
+        self.check_follower(broker, broker_epoch)?;
         let progress = self
             .followers
             .get_mut(&broker)
             .ok_or(FetchRefused::NotAReplica)?;
         let has_advanced = progress.log_end().is_some_and(|end| end < from);
-        progress.on_fetch(now, broker_epoch, from, leader_end);
+        progress.on_fetch(now, &fetch);
         if has_advanced && self.isr.isr.committed().contains(&broker) {
             let lag_time = self.settings.replica_lag_time_max;
             let is_lagging = !progress.is_caught_up(now, self.ends.log_end, lag_time);
@@ -342,6 +342,24 @@ impl Leader {
             .or_else(|| self.propose_to_expand(broker, now))
             .or_else(|| self.propose_to_drop_full(now));
         Ok(self.stepped(now, proposal))
+    }
+
+    /// Checks that `broker` may be sent records.
+    ///
+    /// # Errors
+    /// If it is not a replica, or `broker_epoch` is not that of its current incarnation.
+    pub fn check_follower(
+        &self,
+        broker: BrokerId,
+        broker_epoch: BrokerEpoch,
+    ) -> Result<(), FetchRefused> {
+        if self.is_replaced(broker, broker_epoch) {
+            return Err(FetchRefused::StaleBrokerEpoch);
+        }
+        match self.followers.contains_key(&broker) {
+            true => Ok(()),
+            false => Err(FetchRefused::NotAReplica),
+        }
     }
 
     /// Records whether a replica's disk is full.

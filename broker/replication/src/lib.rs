@@ -25,6 +25,7 @@ pub mod loading;
 pub mod mirror;
 pub mod pacing;
 mod stall;
+pub mod stream;
 
 pub mod waiters;
 

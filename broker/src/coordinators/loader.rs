@@ -93,6 +93,7 @@ fn read(
         last_fetched_epoch: None,
         log_start: None,
         from_follower: false,
+        cursor: None,
         reader: Reader::Consumer {
             isolation: Isolation::ReadUncommitted,
         },

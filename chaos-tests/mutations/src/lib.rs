@@ -56,6 +56,12 @@ pub enum Mutation {
     DivergenceIsProgress,
     /// A follower appends whatever answer arrives, whichever request it belongs to.
     StaleAnswersAppended,
+    /// The leader counts the records that it has streamed to a follower as stored there.
+    CursorIsProgress,
+    /// A follower appends a frame of a stream that has ended, if the frame's offset fits.
+    StaleFramesAppended,
+    /// A streaming follower counts as lagging while its reports are a round trip behind.
+    StreamingFollowersLeave,
     /// Metadata does not settle a change whose reply was lost or refused (KAFKA-14144).
     MetadataSettlesNothing,
     /// A proposal that was never answered is never sent again (KAFKA-14144).
@@ -474,6 +480,9 @@ impl Mutation {
         Self::TruncateToHighWatermark,
         Self::DivergenceIsProgress,
         Self::StaleAnswersAppended,
+        Self::CursorIsProgress,
+        Self::StaleFramesAppended,
+        Self::StreamingFollowersLeave,
         Self::MetadataSettlesNothing,
         Self::UnansweredIsForgotten,
         Self::IdleFollowersLeave,

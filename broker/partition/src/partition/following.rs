@@ -87,13 +87,24 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) {
         let view = self.log_view();
+        if matches!(&self.role, Role::Follower(follower) if follower.is_current(ticket, &view)) {
+            self.apply_fetched(ticket, fetched, now, fx);
+        }
+    }
+
+    /// Applies a response or a frame that is known not to be stale.
+    pub(super) fn apply_fetched(
+        &mut self,
+        ticket: &Ticket,
+        fetched: &Fetched,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) {
+        let view = self.log_view();
         let log = &self.log;
         let Role::Follower(follower) = &mut self.role else {
             return;
         };
-        if !follower.is_current(ticket, &view) {
-            return;
-        }
         if let Some(diverging) = fetched.diverging {
             // Ignore the rest of the response: its high watermark refers to a diverged log
             // (KAFKA-14704).

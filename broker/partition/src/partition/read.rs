@@ -54,9 +54,17 @@ pub struct ReadSpec {
     pub reader: Reader,
     /// A follower may serve this consumer (KIP-392).
     pub from_follower: bool,
+    /// For a streaming follower, how far its stream has been sent. The read starts there, and does
+    /// not count as progress. `from` is then the offset that the follower last reported.
+    pub cursor: Option<Offset>,
 }
 
 impl ReadSpec {
+    /// Returns the offset at which the read starts.
+    fn start(&self) -> Offset {
+        self.cursor.unwrap_or(self.from)
+    }
+
     /// Whether records may be sent to this reader straight from the file (zero-copy). The risk is
     /// that the log is truncated and rewritten during the send. That cannot affect a consumer,
     /// which reads only committed records. A follower whose log has reached the current leader
@@ -126,9 +134,14 @@ impl ReadOutcome {
     /// Whether a read from `from` stopped before `readable_until`, at a size limit or at the end of
     /// a segment.
     pub fn is_cut_short(&self, from: Offset) -> bool {
+        self.next_offset(from) < self.readable_until
+    }
+
+    /// Returns the offset after the records of a read from `from`.
+    pub fn next_offset(&self, from: Offset) -> Offset {
         let last = batches(&self.records).filter_map(Result::ok).last();
         let next = last.map_or(from, |batch| batch.next_offset());
-        self.range.as_ref().map_or(next, |range| range.next) < self.readable_until
+        self.range.as_ref().map_or(next, |range| range.next)
     }
 }
 
@@ -171,6 +184,15 @@ pub struct FoundOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
+impl From<FetchRefused> for ReadError {
+    fn from(refused: FetchRefused) -> Self {
+        match refused {
+            FetchRefused::NotAReplica => Self::UnknownLeaderEpoch,
+            FetchRefused::StaleBrokerEpoch => Self::StaleBrokerEpoch,
+        }
+    }
+}
+
 impl<D: Dir, T> Partition<D, T> {
     /// Runs [`Self::plan_read`], the read and [`Self::finish_read`] in one call, for callers that
     /// may hold the lock during disk I/O.
@@ -201,13 +223,11 @@ impl<D: Dir, T> Partition<D, T> {
     /// Any [`ReadError`] except `OffsetNotAvailable`.
     #[cfg_attr(feature = "mutations", without(
         DivergenceIsProgress
-            if let Reader::Replica { broker, broker_epoch } = spec.reader
-                && self.check_leader(spec.current_leader_epoch).is_ok()
+            if self.check_leader(spec.current_leader_epoch).is_ok()
                 && self.diverging(&spec, self.log.end_offset())?.is_some()
             => before {
-                let log_end = self.log.end_offset();
-                let spec = ReadSpec { from: spec.from.min(log_end), ..spec };
-                self.follower_progress(broker, broker_epoch, &spec, log_end, now, fx)?;
+                let spec = ReadSpec { from: spec.from.min(self.log.end_offset()), ..spec };
+                self.follower_progress(&spec, now, fx)?;
             }
     ))]
     pub fn plan_read(
@@ -229,8 +249,7 @@ impl<D: Dir, T> Partition<D, T> {
             remote: None,
             leader_epoch,
         };
-        let log_end = self.log.end_offset();
-        if let Some(diverging) = self.diverging(&spec, log_end)? {
+        if let Some(diverging) = self.check_position(&spec)? {
             // The fetcher's log has diverged from this one, so its fetch offset does not show how
             // much it has replicated. Return without counting this fetch as a follower's progress
             // (KAFKA-13141).
@@ -238,17 +257,6 @@ impl<D: Dir, T> Partition<D, T> {
                 self.read_outcome(spec.reader, spec.from, Some(diverging)),
                 None,
             ));
-        }
-        let log_start = self.log_start();
-        if spec.from < log_start || spec.from > log_end {
-            return Err(ReadError::OffsetOutOfRange { log_start, log_end });
-        }
-        if self.must_follower_load(&spec) {
-            return Err(match self.awaits_archive_rewind() {
-                // The archived end is beyond this log's, so the follower must wait.
-                true => ReadError::UnknownLeaderEpoch,
-                false => ReadError::MovedToArchive { log_start },
-            });
         }
         let until = match spec.reader {
             Reader::Consumer { isolation } if spec.from < self.log.start_offset() => {
@@ -259,16 +267,19 @@ impl<D: Dir, T> Partition<D, T> {
                 broker,
                 broker_epoch,
             } => {
-                self.follower_progress(broker, broker_epoch, &spec, log_end, now, fx)?;
-                log_end
+                match spec.cursor {
+                    None => self.follower_progress(&spec, now, fx)?,
+                    Some(_) => (self.check_leader(None)?).check_follower(broker, broker_epoch)?,
+                }
+                self.log.end_offset()
             }
         };
-        if spec.from >= until {
+        if spec.start() >= until {
             let mut outcome = self.read_outcome(spec.reader, until, None);
             outcome.is_cut_off = is_cut_off && matches!(spec.reader, Reader::Consumer { .. });
             return Ok(planned(outcome, None));
         }
-        let (log, from, most) = (&self.log, spec.from, spec.max_bytes);
+        let (log, from, most) = (&self.log, spec.start(), spec.max_bytes);
         let plan = match spec.reader {
             Reader::Consumer {
                 isolation: Isolation::ReadCommitted,
@@ -285,12 +296,35 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(planned(outcome, plan))
     }
 
+    /// Checks that the reader's position is in this log. Returns the diverging epoch and its end
+    /// offset if the reader's log diverges from this one.
+    pub(super) fn check_position(
+        &self,
+        spec: &ReadSpec,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, ReadError> {
+        let (log_start, log_end) = (self.log_start(), self.log.end_offset());
+        if let Some(diverging) = self.diverging(spec, log_end)? {
+            return Ok(Some(diverging));
+        }
+        if spec.from < log_start || spec.from.max(spec.start()) > log_end {
+            return Err(ReadError::OffsetOutOfRange { log_start, log_end });
+        }
+        if self.must_follower_load(spec) {
+            return Err(match self.awaits_archive_rewind() {
+                // The archived end is beyond this log's end, so the follower must wait.
+                true => ReadError::UnknownLeaderEpoch,
+                false => ReadError::MovedToArchive { log_start },
+            });
+        }
+        Ok(None)
+    }
+
     fn catch_up(&self, spec: &ReadSpec, now: Now) -> Option<CatchUp> {
         let (Reader::Replica { broker, .. }, Some(leader)) = (spec.reader, self.leader()) else {
             return None;
         };
         (!self.known.isr.contains(&broker)).then(|| CatchUp {
-            remaining_bytes: self.log.bytes_after(spec.from),
+            remaining_bytes: self.log.bytes_after(spec.start()),
             share: (leader.may_pace(broker, now.monotonic) && !self.is_damaged())
                 .then_some(Share::FULL),
         })
@@ -575,15 +609,23 @@ impl<D: Dir, T> Partition<D, T> {
         Ok((epoch < last || end < spec.from).then_some((epoch, end)))
     }
 
-    fn follower_progress(
+    /// Counts `spec.from` as the reader's progress, if the reader is a follower.
+    #[cfg_attr(feature = "mutations", without(
+        CursorIsProgress => let spec = &ReadSpec { from: spec.start(), ..*spec }
+    ))]
+    pub(super) fn follower_progress(
         &mut self,
-        broker: BrokerId,
-        broker_epoch: BrokerEpoch,
         spec: &ReadSpec,
-        leader_end: Offset,
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<(), ReadError> {
+        let Reader::Replica {
+            broker,
+            broker_epoch,
+        } = spec.reader
+        else {
+            return Ok(());
+        };
         let Role::Leader(leader) = &mut self.role else {
             return Err(ReadError::NotLeader(self.leader_hint()));
         };
@@ -591,19 +633,15 @@ impl<D: Dir, T> Partition<D, T> {
             broker,
             broker_epoch,
             from: spec.from,
-            leader_end,
+            leader_end: self.log.end_offset(),
+            cursor: spec.cursor,
         };
-        match leader.on_follower_fetch(fetch, now.monotonic) {
-            Ok(step) => {
-                if let Some(start) = spec.log_start {
-                    fx.deletions_advanced |= leader.on_follower_start(broker, start);
-                }
-                self.after(step, fx);
-                Ok(())
-            }
-            Err(FetchRefused::NotAReplica) => Err(ReadError::UnknownLeaderEpoch),
-            Err(FetchRefused::StaleBrokerEpoch) => Err(ReadError::StaleBrokerEpoch),
+        let step = leader.on_follower_fetch(fetch, now.monotonic)?;
+        if let Some(start) = spec.log_start {
+            fx.deletions_advanced |= leader.on_follower_start(broker, start);
         }
+        self.after(step, fx);
+        Ok(())
     }
 
     #[cfg_attr(feature = "mutations", without(ConsumersReadToLogEnd => self.log.end_offset()))]

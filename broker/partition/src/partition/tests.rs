@@ -167,6 +167,7 @@ pub(super) fn consume(from: i64) -> ReadSpec {
         last_fetched_epoch: None,
         log_start: None,
         from_follower: false,
+        cursor: None,
         reader: Reader::Consumer {
             isolation: Isolation::ReadUncommitted,
         },

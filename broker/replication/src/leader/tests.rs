@@ -82,6 +82,7 @@ fn fetch(leader: &mut Leader, broker: BrokerId, from: i64, now: u64) -> Step {
         broker_epoch: BrokerEpoch(100 + i64::from(broker.0)),
         from: Offset(from),
         leader_end: leader.ends.log_end,
+        cursor: None,
     };
     leader.on_follower_fetch(fetch, at(now)).unwrap()
 }
@@ -337,6 +338,7 @@ fn who_may_join_rows() {
             broker_epoch: BrokerEpoch(row.broker_epoch),
             from: Offset(row.from),
             leader_end: Offset(10),
+            cursor: None,
         };
         let step = leader.on_follower_fetch(fetch, at(1)).unwrap();
         assert_eq!(step.proposal.is_some(), row.proposed, "{}", row.story);
@@ -351,6 +353,7 @@ fn refused_fetches() {
         broker_epoch: BrokerEpoch(99),
         from: Offset(10),
         leader_end: Offset(10),
+        cursor: None,
     };
     assert_eq!(
         leader.on_follower_fetch(fetch, at(1)),
@@ -525,6 +528,7 @@ fn a_new_incarnation_is_not_what_the_old_one_was() {
         broker_epoch: BrokerEpoch(102),
         from: Offset(20),
         leader_end: Offset(20),
+        cursor: None,
     };
     assert_eq!(
         leader.on_follower_fetch(stale, at(3)),
@@ -650,6 +654,7 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
         broker_epoch: BrokerEpoch(104),
         from: Offset(0),
         leader_end: Offset(10),
+        cursor: None,
     };
     let refused = leader.on_follower_fetch(stranger, at(1));
     assert_eq!(refused, Err(FetchRefused::NotAReplica));

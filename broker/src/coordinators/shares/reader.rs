@@ -202,6 +202,7 @@ impl LogReader {
             log_start: None,
             reader: consumer(log.version.read_committed),
             from_follower: false,
+            cursor: None,
         };
         loop {
             consume_budget().await;

@@ -1,0 +1,247 @@
+//! The leader's side of streamed replication: what it has sent to one fetcher, and whether it may
+//! send more.
+//!
+//! Invariant: a cursor only says where to read next. A follower's progress comes from its reports
+//! alone.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use kuorum_protocol::{LeaderEpoch, Offset};
+
+/// The rate, in bytes per second, at which a window lets a link run: 10 Gbit/s, about the most that
+/// one TCP connection carries.
+const LINK_RATE: f64 = 1.25e9;
+
+/// Returns the window for a link with this round trip time. On a short link it is little more than
+/// `partition_max_bytes`, because more unflushed data would only make the follower's syncs longer.
+#[must_use]
+pub fn window_bytes(
+    round_trip: Duration,
+    partition_max_bytes: usize,
+    response_max_bytes: usize,
+) -> usize {
+    let on_the_link = (round_trip.as_secs_f64() * LINK_RATE) as usize;
+    let wanted = partition_max_bytes.saturating_add(on_the_link);
+    wanted.min(response_max_bytes.saturating_mul(2)).max(1)
+}
+
+/// Identifies one stream of a partition. The follower starts each stream with a new id, and ignores
+/// the frames of earlier streams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamId {
+    pub leader_epoch: LeaderEpoch,
+    /// The follower's [generation](crate::Ticket::generation).
+    pub generation: u64,
+}
+
+/// What a follower reports about one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Report {
+    pub stream: StreamId,
+    /// The follower has stored all records before this offset. A new stream starts here.
+    pub stored_end: Offset,
+    /// Whether the leader may send more records before the previous ones are reported. A throttled
+    /// or paced follower turns this off, and slows the leader down by delaying its reports.
+    pub is_pipelined: bool,
+}
+
+/// How a report relates to the partition's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reported {
+    /// The report starts a new stream.
+    Started,
+    /// The report belongs to the running stream, which has been sent up to `cursor`.
+    Running { cursor: Offset },
+    /// The leader has ended the report's stream, so the report must be ignored.
+    Ended,
+}
+
+/// The streams of one connection, by partition `K`, and the bytes that they have in flight.
+///
+/// A partition with nothing in flight may always be sent one response, as it would be without
+/// streaming. So a partition on a stalled disk cannot block the others by filling the window.
+#[derive(Debug)]
+pub struct Window<K> {
+    limit: usize,
+    in_flight: usize,
+    streams: BTreeMap<K, Stream>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    id: StreamId,
+    /// The next offset to send, or `None` once the leader has ended the stream.
+    cursor: Option<Offset>,
+    is_pipelined: bool,
+    /// The end offset and size of each frame that the follower has not reported as stored.
+    unreported: VecDeque<(Offset, usize)>,
+}
+
+impl<K: Ord> Window<K> {
+    #[must_use]
+    pub fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            in_flight: 0,
+            streams: BTreeMap::new(),
+        }
+    }
+
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
+    /// Returns the bytes that have been sent and not reported as stored.
+    #[must_use]
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    /// Frees the part of the window that `report` covers, or starts the stream that it names.
+    pub fn on_report(&mut self, partition: K, report: Report) -> Reported {
+        let known = self.streams.get_mut(&partition);
+        let Some(stream) = known.filter(|stream| stream.id == report.stream) else {
+            self.forget(&partition);
+            let stream = Stream {
+                id: report.stream,
+                cursor: Some(report.stored_end),
+                is_pipelined: report.is_pipelined,
+                unreported: VecDeque::new(),
+            };
+            self.streams.insert(partition, stream);
+            return Reported::Started;
+        };
+        stream.is_pipelined = report.is_pipelined;
+        let is_stored = |(end, _): &mut (Offset, usize)| *end <= report.stored_end;
+        while let Some((_, bytes)) = stream.unreported.pop_front_if(is_stored) {
+            self.in_flight -= bytes;
+        }
+        stream
+            .cursor
+            .map_or(Reported::Ended, |cursor| Reported::Running { cursor })
+    }
+
+    /// Returns the partition's stream and the offset to send next. Returns `None` if the stream has
+    /// ended, or must wait for a report.
+    #[must_use]
+    pub fn next(&self, partition: &K) -> Option<(StreamId, Offset)> {
+        let stream = self.streams.get(partition)?;
+        let has_room = stream.is_pipelined && self.in_flight < self.limit;
+        let cursor = stream.cursor?;
+        (stream.unreported.is_empty() || has_room).then_some((stream.id, cursor))
+    }
+
+    /// Moves the partition's cursor to `end`, after a frame with `bytes` of its records.
+    pub fn on_sent(&mut self, partition: &K, end: Offset, bytes: usize) {
+        if let Some(stream) = self.streams.get_mut(partition)
+            && bytes > 0
+        {
+            stream.cursor = Some(end);
+            stream.unreported.push_back((end, bytes));
+            self.in_flight += bytes;
+        }
+    }
+
+    /// Ends the partition's stream after an error. Its id is remembered, so that the reports that
+    /// are still on their way do not start it again.
+    pub fn end(&mut self, partition: &K) {
+        if let Some(stream) = self.streams.get_mut(partition) {
+            stream.cursor = None;
+            let unreported = stream.unreported.drain(..);
+            self.in_flight -= unreported.map(|(_, bytes)| bytes).sum::<usize>();
+        }
+    }
+
+    /// Drops the stream of a partition that the follower no longer wants on this connection.
+    pub fn forget(&mut self, partition: &K) {
+        self.end(partition);
+        self.streams.remove(partition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An event for partition `a` or `b`, whose records have 10 bytes each.
+    #[derive(Clone, Copy, Debug)]
+    enum Event {
+        /// A report with its generation and stored end.
+        Stored(char, u64, i64),
+        /// The same from a follower that is throttled.
+        Throttled(char, u64, i64),
+        /// A frame up to this offset.
+        Sent(char, i64),
+        End(char),
+        Forget(char),
+    }
+
+    fn apply(window: &mut Window<char>, event: Event) {
+        match event {
+            Event::Stored(partition, generation, end)
+            | Event::Throttled(partition, generation, end) => {
+                let report = Report {
+                    stream: StreamId {
+                        leader_epoch: LeaderEpoch(3),
+                        generation,
+                    },
+                    stored_end: Offset(end),
+                    is_pipelined: matches!(event, Event::Stored(..)),
+                };
+                window.on_report(partition, report);
+            }
+            Event::Sent(partition, end) => {
+                let (_, cursor) = window.next(&partition).expect("the window is open");
+                window.on_sent(&partition, Offset(end), 10 * (end - cursor.0) as usize);
+            }
+            Event::End(partition) => window.end(&partition),
+            Event::Forget(partition) => window.forget(&partition),
+        }
+    }
+
+    #[test]
+    fn what_the_leader_may_send_next() {
+        use Event::{End, Forget, Sent, Stored, Throttled};
+        // Both streams start at offset 0, and the window has 100 bytes. Each row gives the events,
+        // the next offsets of `a` and `b`, and the bytes in flight.
+        type Row = (&'static str, &'static [Event], [Option<i64>; 2], usize);
+        #[rustfmt::skip]
+        let rows: &[Row] = &[
+            ("no report is awaited", &[Sent('a', 2), Sent('a', 5)], [Some(5), Some(0)], 50),
+            ("a full window", &[Sent('a', 9), Sent('b', 1)], [None, None], 100),
+            ("nothing of b in flight", &[Sent('a', 30)], [None, Some(0)], 300),
+            ("a report frees frames", &[Sent('a', 4), Sent('a', 12), Stored('a', 1, 4)], [Some(12), Some(0)], 80),
+            ("half a frame is stored", &[Sent('a', 12), Stored('a', 1, 6)], [None, Some(0)], 120),
+            ("a late report", &[Sent('a', 4), Stored('a', 1, 4), Stored('a', 1, 0)], [Some(4), Some(0)], 0),
+            ("throttled", &[Throttled('a', 1, 0), Sent('a', 1)], [None, Some(0)], 10),
+            ("throttled and reported", &[Sent('a', 1), Throttled('a', 1, 1)], [Some(1), Some(0)], 0),
+            ("a new stream", &[Sent('a', 12), Stored('a', 2, 3)], [Some(3), Some(0)], 0),
+            ("an ended stream", &[Sent('a', 12), End('a'), Stored('a', 1, 12)], [None, Some(0)], 0),
+            ("a stream after it", &[End('a'), Stored('a', 2, 7)], [Some(7), Some(0)], 0),
+            ("forgotten, then wanted", &[Sent('a', 12), Forget('a'), Stored('a', 1, 5)], [Some(5), Some(0)], 0),
+        ];
+        for (name, events, next, in_flight) in rows {
+            let mut window = Window::new(100);
+            for event in [Stored('a', 1, 0), Stored('b', 1, 0)].iter().chain(*events) {
+                apply(&mut window, *event);
+            }
+            let found = ['a', 'b'].map(|partition| window.next(&partition).map(|next| next.1.0));
+            assert_eq!((found, window.in_flight()), (*next, *in_flight), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_window_grows_with_the_round_trip_up_to_two_responses() {
+        for row @ (micros, response_max_bytes, expected) in [
+            (0, 10_000_000, 1_000_000),
+            (2_000, 10_000_000, 3_500_000),
+            (60_000, 10_000_000, 20_000_000),
+            (60_000, 64_000, 128_000),
+            (0, 0, 1),
+        ] {
+            let window = window_bytes(Duration::from_micros(micros), 1_000_000, response_max_bytes);
+            assert_eq!(window, expected, "{row:?}");
+        }
+    }
+}
