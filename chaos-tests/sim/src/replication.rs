@@ -63,6 +63,7 @@ kuorum_checks::tally! {
     isr_changes: "ISR changes",
     truncations: "truncations",
     frames: "journal frames",
+    streamed: "streamed frames",
     faults: "faults",
     restarts: "restarts",
     leaves: "controlled shutdowns",
@@ -808,13 +809,17 @@ impl World {
         {
             return;
         }
+        let is_streamed = matches!(message, Message::Report { .. } | Message::Frame { .. });
         let envelope = Envelope {
             from,
             to,
             to_run,
             message,
         };
-        for delay in self.network.arrivals(from, to, &mut self.random) {
+        for delay in self
+            .network
+            .arrivals((from, to), is_streamed, &mut self.random)
+        {
             self.tally.messages += 1;
             self.queue
                 .plan(delay, WorldEvent::Deliver(envelope.clone()));

@@ -1,4 +1,4 @@
-//! Without writes or faults, no ISR or leader changes.
+//! Without faults or overload, no ISR or leader changes.
 
 use super::{Checker, Event, Verdict};
 

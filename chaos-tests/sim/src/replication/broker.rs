@@ -11,6 +11,7 @@ mod metadata;
 mod process;
 mod replica;
 mod requests;
+mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

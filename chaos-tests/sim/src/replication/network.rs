@@ -9,9 +9,10 @@ use bytes::Bytes;
 use kuorum_metadata::rpc::{
     AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest,
 };
-use kuorum_partition::Fetched;
+use kuorum_partition::{Fetched, ReadSpec};
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
+use kuorum_replication::stream::Report;
 use kuorum_replication::{IsrProposal, IsrReply, Ticket};
 
 use super::plan;
@@ -57,6 +58,18 @@ pub(super) enum Message {
         ticket: Ticket,
         request: u64,
         result: Result<Fetched, (ErrorCode, Option<Offset>)>,
+    },
+    Report {
+        partition: PartitionNumber,
+        run: u64,
+        report: Report,
+        spec: ReadSpec,
+    },
+    /// `fetched` is `None` if the leader has ended the stream.
+    Frame {
+        partition: PartitionNumber,
+        ticket: Ticket,
+        fetched: Option<Fetched>,
     },
     EpochEnd {
         partition: PartitionNumber,
@@ -156,6 +169,25 @@ pub(super) enum Message {
     },
 }
 
+impl Message {
+    /// Returns the partition of a message that brings records to a follower.
+    fn replicates(&self) -> Option<PartitionNumber> {
+        match self {
+            Self::FetchAnswer {
+                partition,
+                result: Ok(fetched),
+                ..
+            }
+            | Self::Frame {
+                partition,
+                fetched: Some(fetched),
+                ..
+            } if !fetched.records.is_empty() => Some(*partition),
+            _ => None,
+        }
+    }
+}
+
 /// A consumer's fetch response: records, or the diverging epoch and its end offset.
 #[derive(Clone, Debug)]
 pub(super) struct Read {
@@ -220,23 +252,20 @@ impl Network {
 
     /// Whether `message` passes a [saturated](Self::saturate) link.
     pub(super) fn has_room(&mut self, to: Peer, message: &Message, elapsed: Duration) -> bool {
-        let (
-            Some(interval),
-            Message::FetchAnswer {
-                partition,
-                result: Ok(fetched),
-                ..
-            },
-        ) = (self.saturation, message)
-        else {
+        let (Some(interval), Some(partition)) = (self.saturation, message.replicates()) else {
             return true;
         };
-        let next_turn = self.next_turns.entry((to, *partition)).or_default();
-        let is_turn = !fetched.records.is_empty() && elapsed >= *next_turn;
+        let next_turn = self.next_turns.entry((to, partition)).or_default();
+        let is_turn = elapsed >= *next_turn;
         if is_turn {
             *next_turn = elapsed + interval;
         }
-        is_turn || fetched.records.is_empty()
+        is_turn
+    }
+
+    /// Sets the time that a message between two brokers travels, beyond the usual delay.
+    pub(super) fn set_distance(&mut self, one_way: Duration) {
+        self.weather.distance = one_way;
     }
 
     /// Drops the records that `from` sends to its followers, as a link with too small an MTU does.
@@ -246,8 +275,7 @@ impl Network {
 
     /// Whether [`Self::drop_large`] applies to `message`.
     pub(super) fn is_too_large(&self, from: Peer, message: &Message) -> bool {
-        self.dropping_large.contains(&from)
-            && matches!(message, Message::FetchAnswer { result: Ok(fetched), .. } if !fetched.records.is_empty())
+        self.dropping_large.contains(&from) && message.replicates().is_some()
     }
 
     /// Whether messages from `from` to `to` are dropped.
@@ -256,7 +284,13 @@ impl Network {
     }
 
     /// Returns the delay of each delivery of a message: none if it is lost, two if duplicated.
-    pub(super) fn arrivals(&self, from: Peer, to: Peer, random: &mut Random) -> Vec<Duration> {
+    /// A stream's messages keep their order, unless one of them is late.
+    pub(super) fn arrivals(
+        &self,
+        (from, to): (Peer, Peer),
+        is_streamed: bool,
+        random: &mut Random,
+    ) -> Vec<Duration> {
         if self.is_cut(from, to) {
             return Vec::new();
         }
@@ -265,11 +299,19 @@ impl Network {
             return Vec::new();
         }
         let copies = 1 + usize::from(self.rough && random.below(1000) < weather.twice);
-        (0..copies).map(|_| self.delay(random)).collect()
+        let distance = match (from, to) {
+            (Peer::Broker(_), Peer::Broker(_)) => weather.distance,
+            _ => Duration::ZERO,
+        };
+        let delays = (0..copies).map(|_| distance + self.delay(is_streamed, random));
+        delays.collect()
     }
 
-    fn delay(&self, random: &mut Random) -> Duration {
-        let quick = Duration::from_micros(150 + random.below(1_500) as u64);
+    fn delay(&self, is_streamed: bool, random: &mut Random) -> Duration {
+        let quick = Duration::from_micros(match is_streamed {
+            true => 900,
+            false => 150 + random.below(1_500) as u64,
+        });
         if self.rough && random.below(1000) < self.weather.late {
             let latest = self.weather.latest.as_micros() as usize;
             return quick + Duration::from_micros(random.below(latest) as u64);

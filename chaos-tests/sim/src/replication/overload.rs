@@ -112,14 +112,18 @@ impl World {
         self.run_for(Duration::from_millis(500));
         self.set_syncs(|_| SyncStatus::InTime);
         self.await_convergence("the cluster did not recover from overload");
-        // Wait for the consumers. The records that the followers lacked have only now become
-        // readable, and the final checks expect them to be read.
-        self.run_until(CONVERGENCE_TIMEOUT, |world| {
-            world.clients.have_read(0, world.ledgers[0].end())
-        });
+        self.await_consumers();
         for node in self.nodes.values_mut() {
             node.condition.saturated.clear();
         }
+    }
+
+    /// Waits for the consumers of partition 0. The records that the followers lacked have only now
+    /// become readable, and the final checks expect them to be read.
+    pub(super) fn await_consumers(&mut self) {
+        self.run_until(CONVERGENCE_TIMEOUT, |world| {
+            world.clients.have_read(0, world.ledgers[0].end())
+        });
     }
 
     fn set_syncs(&mut self, status: impl Fn(BrokerId) -> SyncStatus) {

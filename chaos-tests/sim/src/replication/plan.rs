@@ -20,6 +20,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// `log.journal.bytes`, if the brokers have journals.
     pub journal_bytes: Option<u64>,
+    /// Whether followers stream. Otherwise they only fetch, as they do from an older leader.
+    pub streams: bool,
     pub replica_lag_time_max: Duration,
     pub session_timeout: Duration,
     /// `leader.election.replica.wait.ms`.
@@ -111,7 +113,7 @@ pub struct Faults {
     pub damage: usize,
 }
 
-/// The network's behaviour during the fault phase.
+/// The network's behaviour. Only `distance` also applies outside the fault phase.
 #[derive(Clone, Copy, Debug)]
 pub struct Network {
     /// Lost messages per thousand.
@@ -122,6 +124,8 @@ pub struct Network {
     pub late: usize,
     /// The maximum delay.
     pub latest: Duration,
+    /// The time that a message between two brokers travels, beyond the usual delay.
+    pub distance: Duration,
 }
 
 impl Plan {
@@ -202,12 +206,18 @@ impl Plan {
             ),
             ..faults
         };
+        let distance = Duration::from_millis(match seed % 11 {
+            0 => 30,
+            1 | 2 => 10,
+            _ => 0,
+        });
         let network = if calm_network {
             Network {
                 lost: 0,
                 twice: 0,
                 late: 2,
                 latest: Duration::from_millis(100),
+                distance,
             }
         } else {
             Network {
@@ -215,6 +225,7 @@ impl Plan {
                 twice: pick(random, &[0, 10, 50]),
                 late: pick(random, &[5, 30, 100]),
                 latest: Duration::from_millis(pick(random, &[50, 400, 2_500])),
+                distance,
             }
         };
         let mut plan = Self {
@@ -229,6 +240,7 @@ impl Plan {
                 3 => Some(512 << 10),
                 _ => None,
             },
+            streams: seed % 7 < 5,
             replica_lag_time_max: Duration::from_millis(pick(random, &[600, 1_500, 3_000])),
             session_timeout: Duration::from_millis(pick(random, &[900, 1_800])),
             replica_wait: Duration::from_millis(500),
@@ -364,6 +376,7 @@ impl Plan {
             durability: Durability::Flushed,
             segment_bytes: 1 << 13,
             journal_bytes: None,
+            streams: seed % 7 < 5,
             replica_lag_time_max: Duration::from_secs(30),
             session_timeout: Duration::from_secs(9),
             replica_wait: Duration::from_millis(500),
@@ -398,6 +411,7 @@ impl Plan {
                 twice: 0,
                 late: 0,
                 latest: Duration::from_millis(1),
+                distance: Duration::ZERO,
             },
             balancer: None,
             mirror: None,
@@ -435,6 +449,9 @@ impl fmt::Display for Plan {
             self.faults,
             self.network
         )?;
+        if self.streams {
+            write!(f, ", streamed")?;
+        }
         if let Some(bytes) = self.journal_bytes {
             write!(f, ", journals of {bytes} bytes")?;
         }

@@ -21,6 +21,7 @@ impl World {
             Self::probe_shutdown_of_the_only_one,
             Self::probe_failover,
             Self::stay_idle,
+            Self::probe_distance,
             Self::probe_overload,
             Self::look_at_rest,
             Self::probe_lost_metadata,
@@ -119,6 +120,29 @@ impl World {
         });
         self.network.mend_all();
         self.await_convergence("the follower that had been silent did not come back");
+    }
+
+    /// Writes many times per round trip over far links, so that no follower is ever at the
+    /// leader's log end. All followers must stay in the ISR. Only a quarter of the seeds do this,
+    /// which saves time.
+    fn probe_distance(&mut self) {
+        if self.plan.seed % 4 != 2 {
+            return;
+        }
+        self.network.set_distance(Duration::from_millis(30));
+        let client = self.clients.add_unreplicated_producer(0);
+        let until = self.queue.elapsed() + self.plan.replica_lag_time_max * 2;
+        self.checkers.event(&Event::Quiet(true));
+        while self.queue.elapsed() < until && self.checkers.found().is_none() {
+            if self.is_answered(client) {
+                self.send_at_once(client, 1);
+            }
+            self.run_for(Duration::from_millis(20));
+        }
+        self.checkers.event(&Event::Quiet(false));
+        self.await_convergence("the followers did not catch up over far links");
+        self.network.set_distance(self.plan.network.distance);
+        self.await_consumers();
     }
 
     /// Changes the leader several times without any writes.

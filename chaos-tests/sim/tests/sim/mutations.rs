@@ -97,6 +97,17 @@ const ROWS: &[Row] = &[
         1_000,
         &["isr-join", "log-matching"],
     ),
+    (
+        Mutation::CursorIsProgress,
+        30,
+        &["min-isr-visibility", "isr-join"],
+    ),
+    (
+        Mutation::StaleFramesAppended,
+        1_000,
+        &["isr-join", "log-matching"],
+    ),
+    (Mutation::StreamingFollowersLeave, 30, &["idle-no-flap"]),
     (Mutation::MetadataSettlesNothing, 200, &["no-wedge"]),
     (Mutation::UnansweredIsForgotten, 300, &["no-wedge"]),
     (Mutation::IdleFollowersLeave, 10, &["idle-no-flap"]),

@@ -1,6 +1,6 @@
 //! Sends a follower's fetch requests and applies the responses.
 
-use kuorum_partition::Fetched;
+use kuorum_partition::{Fetched, ReadOutcome};
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, Offset};
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
@@ -8,6 +8,17 @@ use kuorum_replication::{FollowerStep, Ticket};
 use crate::checkers::PartitionNumber;
 use crate::replication::network::{Message, Peer};
 use crate::replication::{World, WorldEvent};
+
+/// Returns what a follower receives of the leader's read.
+pub(super) fn fetched(outcome: ReadOutcome) -> Fetched {
+    Fetched {
+        records: outcome.records,
+        high_watermark: outcome.high_watermark,
+        log_start: outcome.log_start,
+        purged: outcome.purged,
+        diverging: outcome.diverging,
+    }
+}
 
 impl World {
     pub(super) fn fetched(
@@ -52,6 +63,9 @@ impl World {
 
     /// Sends the follower's next request to its leader, unless one is in flight.
     pub(in crate::replication) fn fetch_now(&mut self, broker: BrokerId, number: PartitionNumber) {
+        if self.report_now(broker, number) {
+            return;
+        }
         let now = self.now();
         let Some(hosted) = self.hosted(broker, number) else {
             return;

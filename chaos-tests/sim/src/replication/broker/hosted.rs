@@ -1,17 +1,19 @@
 //! Holds a process's replicas and queues their effects for the world to carry out.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use kuorum_metadata::PartitionImage;
 use kuorum_partition::replica_set::{Key, Shell};
 use kuorum_partition::{Effects, Partition, Salvager, Stopwatch};
-use kuorum_protocol::{DirectoryId, LeaderEpoch, Monotonic, Now, Offset};
+use kuorum_protocol::{BrokerId, DirectoryId, LeaderEpoch, Monotonic, Now, Offset};
 use kuorum_replication::follower::LogView;
 use kuorum_storage::salvage::SALVAGE;
 use kuorum_storage::{Dir, FlushJob, SimDir};
 
 use super::Token;
+use super::stream::{Receiving, Sending};
 use crate::checkers::PartitionNumber;
 
 /// A replica that a process holds.
@@ -27,6 +29,9 @@ pub(in crate::replication) struct Replica {
     pub(in crate::replication) partition: Partition<SimDir, Token>,
     pub(super) flush: Option<FlushJob<SimDir>>,
     pub(super) fetching: Option<u64>,
+    pub(super) receiving: Option<Receiving>,
+    /// A leader's streams, by follower.
+    pub(super) sending: BTreeMap<BrokerId, Sending>,
     pub(super) altering: Option<u64>,
     /// The number of the last ISR proposal that was sent.
     pub(super) proposed: Option<u64>,
@@ -117,6 +122,8 @@ impl Shell for EffectQueue {
                 partition: replica.with_salvager(Some(salvager)),
                 flush: None,
                 fetching: None,
+                receiving: None,
+                sending: BTreeMap::new(),
                 altering: None,
                 proposed: None,
                 led: None,

@@ -254,6 +254,9 @@ impl World {
         if let Some(frame) = fx.journal_frame {
             self.await_frame(broker, number, frame);
         }
+        if fx.appended {
+            self.send_all_frames(broker, number);
+        }
         if fx.fetcher_ready {
             self.fetch_now(broker, number);
         }

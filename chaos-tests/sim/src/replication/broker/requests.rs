@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kuorum_partition::{
-    Appended, Fetched, Isolation, OffsetQuery, ProduceError, ReadError, ReadSpec, Reader,
+    Appended, Isolation, OffsetQuery, ProduceError, ReadError, ReadSpec, Reader,
 };
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
@@ -102,6 +102,7 @@ impl World {
                     last_fetched_epoch,
                     log_start: Some(log_start),
                     from_follower: false,
+                    cursor: None,
                     reader: Reader::Replica {
                         broker: follower,
                         broker_epoch,
@@ -110,13 +111,7 @@ impl World {
                 let result = match self
                     .with_partition(broker, partition, |it, now, fx| it.read(spec, now, fx))
                 {
-                    Some(Ok(outcome)) => Ok(Fetched {
-                        records: outcome.records,
-                        high_watermark: outcome.high_watermark,
-                        log_start: outcome.log_start,
-                        purged: outcome.purged,
-                        diverging: outcome.diverging,
-                    }),
+                    Some(Ok(outcome)) => Ok(super::fetcher::fetched(outcome)),
                     Some(Err(error)) => Err(code_and_start(&error)),
                     None => Err((ErrorCode::NotLeaderOrFollower, None)),
                 };
@@ -138,6 +133,21 @@ impl World {
                 request,
                 result,
             } => self.fetched(broker, partition, &ticket, request, result),
+            Message::Report {
+                partition,
+                run,
+                report,
+                spec,
+            } => {
+                if let Peer::Broker(follower) = from {
+                    self.take_report((broker, partition), (follower, run), report, spec);
+                }
+            }
+            Message::Frame {
+                partition,
+                ticket,
+                fetched,
+            } => self.take_frame(broker, partition, &ticket, fetched.as_ref()),
             Message::EpochEnd {
                 partition,
                 run,
@@ -220,6 +230,7 @@ impl World {
                     last_fetched_epoch,
                     log_start: None,
                     from_follower: true,
+                    cursor: None,
                     reader: Reader::Consumer {
                         isolation: Isolation::ReadUncommitted,
                     },

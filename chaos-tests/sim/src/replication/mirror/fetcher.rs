@@ -158,7 +158,7 @@ impl World {
         let deadline = self.queue.elapsed() + REQUEST_TIMEOUT;
         self.fetcher(caller).deadline = Some(deadline);
         let (from, to) = (Peer::Broker(caller.broker), request.peer());
-        for delay in self.network.arrivals(from, to, &mut self.random) {
+        for delay in self.network.arrivals((from, to), false, &mut self.random) {
             let arrives = MirrorEvent::Request(caller, deadline, request.clone());
             self.plan_in(delay, WorldEvent::Mirror(Box::new(arrives)));
         }
@@ -171,7 +171,7 @@ impl World {
             return;
         }
         let answer = self.respond(caller.partition, request);
-        for delay in self.network.arrivals(from, to, &mut self.random) {
+        for delay in self.network.arrivals((from, to), false, &mut self.random) {
             let arrives = MirrorEvent::Answer(caller, deadline, answer.clone());
             self.plan_in(delay, WorldEvent::Mirror(Box::new(arrives)));
         }
