@@ -4,6 +4,8 @@
 //! Invariant: one task owns the socket. Every call has a deadline or an inactivity timeout. A call
 //! that times out or is cancelled leaves the connection usable.
 
+mod subscription;
+
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
@@ -22,6 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use self::subscription::Subscriber;
+pub use self::subscription::Subscription;
 use crate::framed::{FrameError, FrameReader, write_all};
 use crate::tcp;
 
@@ -154,6 +158,8 @@ impl Drop for Shared {
 struct Waiting {
     next_correlation_id: i32,
     callers: HashMap<i32, oneshot::Sender<Bytes>>,
+    subscriber: Option<Subscriber>,
+    shortest_round_trip: Option<Duration>,
     /// Why the connection closed, or `None` while it is open. Closing wakes and removes all waiting
     /// callers.
     closed: Option<CallError>,
@@ -232,6 +238,11 @@ impl Connection {
         lock(&self.shared.waiting).closed.is_some()
     }
 
+    /// Returns the time that the fastest call on this connection took.
+    pub fn shortest_round_trip(&self) -> Option<Duration> {
+        lock(&self.shared.waiting).shortest_round_trip
+    }
+
     /// Returns a handle that observes this connection without keeping it open.
     pub fn watch(&self) -> Watch {
         Watch(Arc::downgrade(&self.shared))
@@ -299,12 +310,10 @@ impl Connection {
         request: &Q,
         timeouts: Timeouts,
     ) -> Result<Q::Response, CallError> {
-        let mut response = self
+        let response = self
             .exchange_within(|id| self.frame(version, id, request), timeouts)
             .await?;
-        let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
-        frame::decode_response_header(Q::API, version, &mut response).map_err(unreadable)?;
-        frame::decode_body(version, response).map_err(unreadable)
+        decode::<Q>(version, response)
     }
 
     /// Sends a request that has no response: Produce with acks=0.
@@ -403,10 +412,16 @@ impl Connection {
         };
         let frame = encode(correlation_id)?;
         let mut deadline = timeouts.deadline;
+        let sent = Instant::now();
         self.enqueue(frame, deadline).await?;
         loop {
             match timeout_at(deadline, &mut receiver).await {
-                Ok(Ok(response)) => return Ok(response),
+                Ok(Ok(response)) => {
+                    let took = sent.elapsed();
+                    let shortest = &mut lock(&self.shared.waiting).shortest_round_trip;
+                    *shortest = Some(shortest.map_or(took, |other| other.min(took)));
+                    return Ok(response);
+                }
                 Ok(Err(_)) => return Err(self.closed_error()),
                 Err(_) => {}
             }
@@ -490,8 +505,30 @@ impl Waiting {
     fn take_correlation_id(&mut self) -> i32 {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.checked_add(1).unwrap_or(0);
-        id
+        // A subscription can outlast all other ids.
+        match &self.subscriber {
+            Some(subscriber) if subscriber.correlation_id == id => self.take_correlation_id(),
+            _ => id,
+        }
     }
+
+    /// Passes a response to its caller. Returns the subscriber instead if the response is one of
+    /// its frames. A response that arrives after its deadline has no caller and is dropped.
+    fn route(&mut self, frame: Bytes) -> Option<(Subscriber, Bytes)> {
+        let correlation_id = frame.clone().get_i32();
+        if let Some(caller) = self.callers.remove(&correlation_id) {
+            let _ = caller.send(frame);
+            return None;
+        }
+        let subscriber = self.subscriber.as_ref()?;
+        (subscriber.correlation_id == correlation_id).then(|| (subscriber.clone(), frame))
+    }
+}
+
+fn decode<Q: RequestMessage>(version: i16, mut response: Bytes) -> Result<Q::Response, CallError> {
+    let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
+    frame::decode_response_header(Q::API, version, &mut response).map_err(unreadable)?;
+    frame::decode_body(version, response).map_err(unreadable)
 }
 
 fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
@@ -516,6 +553,7 @@ async fn drive(
     waiting.closed = Some(why);
     // Dropping the senders wakes every waiting caller.
     waiting.callers.clear();
+    waiting.subscriber = None;
 }
 
 async fn write_frames(
@@ -580,10 +618,9 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
         match reader.next(&mut from).await {
             Ok(Some(frame)) => {
                 from.pending = reader.buffered();
-                let correlation_id = frame.clone().get_i32();
-                // A response that arrives after its deadline has no caller and is dropped.
-                if let Some(caller) = lock(waiting).callers.remove(&correlation_id) {
-                    let _ = caller.send(frame);
+                let subscribed = lock(waiting).route(frame);
+                if let Some((subscriber, frame)) = subscribed {
+                    subscriber.deliver(frame).await;
                 }
             }
             Ok(None) => return CallError::Closed("closed by the other side".into()),

@@ -33,7 +33,7 @@ pub mod tls;
 pub use backoff::Backoff;
 pub use broker_dialer::BrokerDialer;
 pub use clock::Clock;
-pub use connection::{CallError, Connection, Watch};
+pub use connection::{CallError, Connection, Subscription, Watch};
 pub use external::read_external;
 pub use framed::{FrameError, FrameReader};
 pub use log_limiter::LogLimiter;

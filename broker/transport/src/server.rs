@@ -10,6 +10,7 @@
 //!                                          └─ Silent    └───────────────────┘  (full ⇒ no more reading)
 //! ```
 
+mod frames;
 mod limits;
 mod memory;
 mod queue;
@@ -27,12 +28,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::frames::FrameSource;
 use self::limits::AddressPermit;
 pub use self::limits::ConnectionLimits;
 pub use self::memory::MemoryBudget;
 use self::memory::{LARGE_FRAME, Reservation};
 use self::queue::ResponseQueue;
-pub use self::service::{Outcome, Peer, Pending, Service, SessionLimits};
+pub use self::service::{Frames, Outcome, Peer, Pending, Service, SessionLimits};
 use crate::framed::{FrameError, FrameReader};
 use crate::log_limiter::LogLimiter;
 use crate::own_process::take_token;
@@ -347,6 +349,7 @@ async fn handle_requests<S: Service, L: Accepting>(
     let (service, config) = (&shared.service, &shared.config);
     let mut reader = FrameReader::new(MIN_REQUEST, config.max_request_bytes);
     let mut responses = ResponseQueue::default();
+    let mut frames = FrameSource::default();
     let mut login_deadline = Some(login_deadline);
     // The share of the memory budget that is reserved for the request currently being read.
     let mut reserved = None;
@@ -395,6 +398,11 @@ async fn handle_requests<S: Service, L: Accepting>(
                 Err(end @ End::Socket(_)) => return end,
                 Err(end) => break end,
             },
+            // After the read, so that a long run of frames cannot keep requests waiting.
+            ready = frames.next() => match send::<L>(ready, stream, config, login_deadline).await {
+                Ok(()) => continue,
+                Err(end) => return end,
+            },
             () = sleep_until_some(next_change) => continue,
             () = sleep(config.max_idle), if is_idle && may_read => return End::Idle,
             () = service.evicted(session), if is_idle => return End::Closed,
@@ -418,12 +426,15 @@ async fn handle_requests<S: Service, L: Accepting>(
             Outcome::Close(reason) | Outcome::ReplyAndClose { reason, .. } => Some(reason.clone()),
             _ => None,
         };
-        responses.push(outcome, request_bytes, reserved.take());
+        match (outcome, reserved.take()) {
+            (Outcome::Frames(source), _) => frames = FrameSource::new(source),
+            (outcome, memory) => responses.push(outcome, request_bytes, memory),
+        }
         if let Some(reason) = rejection {
             break End::Rejected(reason);
         }
     };
-    drop((reader, reserved));
+    drop((reader, reserved, frames));
     // Stop reading requests, but still send the outstanding responses, because the client may be
     // waiting to read them.
     let flush = async {

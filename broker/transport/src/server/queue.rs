@@ -44,7 +44,7 @@ impl ResponseQueue {
         memory: Option<Reservation>,
     ) {
         let bytes = match &outcome {
-            Outcome::Silent => return,
+            Outcome::Silent | Outcome::Frames(_) => return,
             Outcome::Reply(response) => response.size(),
             Outcome::Later(_) | Outcome::Close(_) | Outcome::ReplyAndClose { .. } => request_bytes,
         };
@@ -99,7 +99,7 @@ impl ResponseQueue {
                     size += response.size();
                     ready.append(take(response));
                 }
-                Outcome::Silent => {}
+                Outcome::Silent | Outcome::Frames(_) => {}
             }
             self.bytes -= *bytes;
             self.entries.pop_front();

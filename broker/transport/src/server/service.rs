@@ -105,6 +105,9 @@ pub struct Peer {
 /// A response that is not ready yet.
 pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
+/// Returns the future of a connection's next frame, which must resolve to `Reply` or `Close`.
+pub type Frames = Box<dyn FnMut() -> Pending + Send>;
+
 /// The result of handling a request.
 pub enum Outcome {
     /// The response is ready.
@@ -112,6 +115,10 @@ pub enum Outcome {
     /// The response will be produced later by this future, and is still sent in request order. The
     /// future must not resolve to another `Later`.
     Later(Pending),
+    /// The request has responses until the connection closes, in place of those of any earlier such
+    /// request. These frames are sent between the responses to later requests, and never delay the
+    /// reading of a request.
+    Frames(Frames),
     /// No response is expected (acks=0).
     Silent,
     /// The connection must be closed. Holds a short reason for the log.
@@ -130,6 +137,7 @@ impl std::fmt::Debug for Outcome {
         match self {
             Self::Reply(response) => f.debug_tuple("Reply").field(response).finish(),
             Self::Later(_) => f.write_str("Later"),
+            Self::Frames(_) => f.write_str("Frames"),
             Self::Silent => f.write_str("Silent"),
             Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
             Self::ReplyAndClose { reason, .. } => {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
+mod frames;
 #[cfg(feature = "http")]
 mod http;
 mod limits;
