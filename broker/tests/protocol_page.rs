@@ -66,7 +66,8 @@ These requests behave in a way that is specific to Kuorum:
   point](archive.md#restore-points), can be written.
 - **Fetch** responses to followers have Kuorum's own tagged fields. These fields carry the offset below
   which [tombstones may have been removed](replication.md#the-same-history), and [limit the rate of a
-  follower that is catching up](adr/0050-background-work-runs-in-periods.md).
+  follower that is catching up](adr/0050-background-work-runs-in-periods.md). With further fields,
+  followers and leaders turn a connection into a [stream](internals/replication.md#streaming).
 - **DescribeLogDirs** never reports a directory as cordoned.
 - **UnregisterBroker** succeeds only for a broker that is stopped and holds no replica.
 - **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::NO_SESSION;
-use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
+use kuorum_protocol::{Monotonic, Offset, PartitionIndex, TopicId};
+use kuorum_replication::stream::StreamId;
 use parking_lot::{Mutex, RwLock};
 
 pub use partitions::{FetchPartitions, PendingFetch};
@@ -65,6 +66,24 @@ pub struct Wanted {
     pub max_bytes: i32,
     /// Whether the follower says that its disk is full.
     pub is_full: bool,
+    /// For a streaming follower, its stream and how far that has been sent. `fetch_offset` is then
+    /// the offset that the follower last reported.
+    pub cursor: Option<(StreamId, Offset)>,
+}
+
+impl Wanted {
+    /// Returns the offset at which to read.
+    pub fn start(&self) -> Offset {
+        (self.cursor).map_or(Offset(self.fetch_offset), |(_, cursor)| cursor)
+    }
+}
+
+/// The size and wait limits of a fetch.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub min_bytes: usize,
+    pub max_bytes: usize,
+    pub max_wait: Duration,
 }
 
 /// The offsets returned for a partition. A change in any of them puts the partition in the next

@@ -11,13 +11,14 @@
 //! one's state. Each of a follower's fetchers has its own sessions, and is known by its client id.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use kuorum_protocol::BrokerEpoch;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::fetch_session::{FetchPartitions, PendingFetch, Wanted};
+use crate::api::follower_stream::FollowerStream;
 use crate::replicas::parked_fetch::ParkedFetch;
 use crate::replicas::replica_fetcher::FetcherId;
 use kuorum_partition::ReadOutcome;
@@ -26,11 +27,13 @@ use kuorum_partition::ReadOutcome;
 #[derive(Debug, Default)]
 pub struct FollowerSessions(RwLock<HashMap<FetcherId, Mutex<Newest>>>);
 
-/// A fetcher's newest session and request.
+/// A fetcher's newest session, request and stream.
 #[derive(Debug, Default)]
 struct Newest {
     session: Option<Arc<FollowerSession>>,
     request: Option<CancellationToken>,
+    /// The stream's connection owns it.
+    stream: Weak<FollowerStream>,
 }
 
 impl FollowerSessions {
@@ -69,6 +72,15 @@ impl FollowerSessions {
             older.cancel();
         }
         request
+    }
+
+    /// Returns the stream that `fetcher` opened last, unless its connection has closed.
+    pub(crate) fn stream(&self, fetcher: FetcherId) -> Option<Arc<FollowerStream>> {
+        self.with(fetcher, |newest| newest.stream.upgrade())
+    }
+
+    pub(crate) fn set_stream(&self, fetcher: FetcherId, stream: &Arc<FollowerStream>) {
+        self.with(fetcher, |newest| newest.stream = Arc::downgrade(stream));
     }
 
     fn with<R>(&self, fetcher: FetcherId, act: impl FnOnce(&mut Newest) -> R) -> R {

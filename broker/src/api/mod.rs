@@ -9,6 +9,7 @@ pub mod dispatch;
 pub mod fetch_memory;
 pub mod fetch_session;
 pub mod follower_session;
+pub mod follower_stream;
 pub mod handlers;
 mod identity;
 pub(crate) mod listeners;

@@ -28,6 +28,8 @@ pub enum Reply<R> {
     /// A response that a future will produce later. The handler has finished the work that must
     /// happen in request order, so the connection may start on its next request meanwhile.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
+    /// Responses until the connection closes. Each call returns the future of the next one.
+    Frames(Box<dyn FnMut() -> Pin<Box<dyn Future<Output = Self> + Send>> + Send>),
     /// The client expects no response.
     Silent,
     /// Close the connection to signal an error. The string is the reason to log.
@@ -40,6 +42,7 @@ impl<R: std::fmt::Debug> std::fmt::Debug for Reply<R> {
             Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
             Self::WithRanges(response, _) => f.debug_tuple("WithRanges").field(response).finish(),
             Self::Later(_) => f.write_str("Later"),
+            Self::Frames(_) => f.write_str("Frames"),
             Self::Silent => f.write_str("Silent"),
             Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
         }
@@ -130,6 +133,17 @@ pub fn encode<A: IntoReply>(
         Reply::Later(pending) => {
             Outcome::Later(Box::pin(async move { respond(&pending.await, Vec::new()) }))
         }
+        Reply::Frames(mut next_frame) => Outcome::Frames(Box::new(move || {
+            let (frame, respond) = (next_frame(), respond.clone());
+            Box::pin(async move {
+                match frame.await {
+                    Reply::Now(response) => respond(&response, Vec::new()),
+                    Reply::WithRanges(response, ranges) => respond(&response, ranges),
+                    Reply::Close(why) => Outcome::Close(why),
+                    _ => Outcome::Close("a frame has no response".to_owned()),
+                }
+            })
+        })),
         Reply::Silent => Outcome::Silent,
         Reply::Close(why) => Outcome::Close(why),
     }

@@ -87,7 +87,8 @@ impl ReplicaServices {
     ) -> Self {
         let several_disks = log_dirs.directories().len() > 1;
         let limits = FetchLimits {
-            fetchers: config.num_replica_fetchers,
+            fetchers: (config.sets_replica_fetchers).then_some(config.num_replica_fetchers),
+            cores: std::thread::available_parallelism().map_or(1, usize::from),
             wait_max: config.replica_fetch_wait_max,
             min_bytes: config.replica_fetch_min_bytes,
             backoff: config.replica_fetch_backoff,

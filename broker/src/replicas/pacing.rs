@@ -120,10 +120,19 @@ impl Pacing {
     /// Returns how long this catching-up follower must delay its next fetch, to leave its own disk
     /// or the leader's disk to producers' writes.
     pub(super) fn copy_pause(&self, now: Now) -> Option<Duration> {
+        self.copy_share(now)?.pause(now.wall)
+    }
+
+    /// Whether this follower's catch-up is currently limited to a part of each second.
+    pub(super) fn is_copy_slowed(&self, now: Now) -> bool {
+        (self.copy_share(now)).is_some_and(|share| share < Share::FULL)
+    }
+
+    fn copy_share(&self, now: Now) -> Option<Share> {
         let state = self.state.lock();
         let is_gaining = state.copy.is_some_and(|copy| !copy.is_behind());
         let share = state.leaders_share.filter(|_| is_gaining);
-        share?.min(self.share(now)).pause(now.wall)
+        Some(share?.min(self.share(now)))
     }
 
     pub(crate) fn bytes_to_copy(&self) -> u64 {

@@ -2,8 +2,9 @@
 //! starts the fetchers and divides the replicas among them.
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
-//! This module builds and sends the requests. A partition that the flusher is still syncing delays
-//! the others by `FLUSH_LINGER` at most.
+//! This module sends the requests. A partition that the flusher is still syncing delays the others
+//! by `FLUSH_LINGER` at most. After a successful fetch, a partition moves to the `stream`, if the
+//! leader offers one.
 //!
 //! A broker with one disk gives each fetcher its own thread. While the disk is fast, the fetcher
 //! commits the journal itself, so that one wake-up carries a response from the socket to the disk
@@ -12,15 +13,21 @@
 //! ```text
 //!            ┌── Fetch, held by the leader until any pending partition has a result
 //! one leader ┼── Fetch for partitions that became ready meanwhile; releases the held one
-//!            └── OffsetForLeaderEpoch, never held
+//!            ├── OffsetForLeaderEpoch, never held
+//!            └── the stream: frames from the leader, reports from the follower
 //! ```
 
+mod appender;
+mod fetch_size;
+mod flush_wait;
 mod pool;
 mod reachability;
+mod request;
 mod response;
 mod session;
+mod stream;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,13 +36,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kuorum_process::Supervisor;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
-};
-use kuorum_protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-};
+use kuorum_protocol::messages::fetch::FetchResponse;
+use kuorum_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochResponse;
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offset, TopicId};
 use kuorum_replication::fetch_class::FetchClass;
 use kuorum_replication::follower::FetchFailure;
@@ -50,13 +52,18 @@ use tracing::{debug, info, warn};
 use crate::cluster::Membership;
 use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
+use appender::Appender;
+use fetch_size::FetchSize;
+use flush_wait::FlushWait;
 use kuorum_partition::Partition;
 use kuorum_partition::replica_set::Key;
 pub(crate) use pool::FetcherId;
 pub use pool::Fetchers;
-use reachability::{InFlight, Reachability};
+use reachability::Reachability;
+use request::{Request, ask};
 use response::{FetchedPartition, ResponseHandler, failure, size_of_records};
 use session::FetcherSession;
+use stream::LeaderStream;
 
 /// The task name reported if a fetcher ends.
 const FETCHER: &str = "replica fetcher";
@@ -76,12 +83,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The target time for receiving one Fetch response. The fetch size is adjusted to meet it, because
 /// a large response delays every partition in it, even those with only a few records.
 const TARGET_RESPONSE_TIME: Duration = Duration::from_secs(1);
-/// The minimum fetch size. A larger batch is still returned whole.
-const MIN_FETCH_BYTES: usize = 64 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A fetcher that was unused for this long connects again, because a firewall may have dropped its
-/// connections silently.
+/// A connection that was unused for this long is replaced, because a firewall may have dropped it
+/// silently.
 const MAX_IDLE: Duration = Duration::from_secs(60);
+/// While a fetcher streams, it sends an empty request this often on a second connection. After an
+/// election, it can then ask the new leader for its epochs without connecting first.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of partitions in one OffsetForLeaderEpoch request.
 const MAX_EPOCH_PARTITIONS: usize = 4000;
 /// The maximum age of a fetch session. The next session lists all partitions again. Sessions also
@@ -96,8 +104,10 @@ pub(crate) const FULL_DIRECTORY: DirectoryId = DirectoryId(uuid::Uuid::from_u128
 /// The bounds of a follower's fetches.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
-    /// `num.replica.fetchers` in the broker's file.
-    pub fetchers: usize,
+    /// `num.replica.fetchers` if the broker's file sets it.
+    pub fetchers: Option<usize>,
+    /// The cores that the broker may use.
+    pub cores: usize,
     /// `replica.fetch.wait.max.ms`: how long a leader may park a fetch that finds nothing.
     pub wait_max: Duration,
     /// `replica.fetch.min.bytes`: how much data completes a waiting fetch.
@@ -139,6 +149,8 @@ struct RequestedPartition {
     step: FollowerStep,
     /// The last high watermark that the partition received from the leader.
     high_watermark: Option<Offset>,
+    /// In a report, whether the leader may send more records before these are reported.
+    is_pipelined: bool,
 }
 
 /// The outcome of a request.
@@ -159,44 +171,8 @@ enum LeaderResponse {
 /// The connections with lower indexes carry Fetch requests.
 const EPOCHS_LANE: usize = 2;
 const LANES: usize = EPOCHS_LANE + 1;
-
-/// The adaptive fetch size: about as much as the leader's disk and network link deliver in
-/// [`TARGET_RESPONSE_TIME`].
-#[derive(Clone, Copy, Debug)]
-struct FetchSize {
-    bytes: usize,
-    /// `replica.fetch.response.max.bytes`.
-    most: usize,
-}
-
-impl FetchSize {
-    fn new(most: usize) -> Self {
-        Self { bytes: most, most }
-    }
-
-    /// Whether a response was so full, or so large and slow, that other records may have had to
-    /// wait for the next one. The arguments are those of [`Self::learn`].
-    fn is_saturated_by(&self, came: usize, took: Duration, parked: Duration) -> bool {
-        came >= self.bytes / 2 || (came >= MIN_FETCH_BYTES && took > parked + TARGET_RESPONSE_TIME)
-    }
-
-    /// Adjusts the fetch size after a response: halves it if the response was slow, and doubles it
-    /// if the response was fast and at least half full. `came` is the response size in bytes,
-    /// `took` is the request's duration, and `parked` is how long the leader was allowed to wait
-    /// for data.
-    fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
-        if took > parked + TARGET_RESPONSE_TIME {
-            // First lower the limit to the size of this response. Halving a limit that the response
-            // did not reach might not make the next response smaller.
-            if came >= MIN_FETCH_BYTES {
-                self.bytes = self.bytes.min(came);
-            }
-            self.bytes = (self.bytes / 2).max(MIN_FETCH_BYTES).min(self.most);
-        } else if took < TARGET_RESPONSE_TIME / 2 && came >= self.bytes / 2 {
-            self.bytes = self.bytes.saturating_mul(2).min(self.most);
-        }
-    }
-}
+/// The index that stands for the stream's connection in [`Reachability`].
+const STREAM_LANE: usize = LANES;
 
 /// One of a fetcher's connections to the leader. It has at most one request in flight.
 #[derive(Debug, Default)]
@@ -232,18 +208,17 @@ struct LeaderFetcher {
     /// No request is sent before this time.
     backoff_until: Option<Instant>,
     supervisor: Supervisor,
-    /// Partitions whose fetched records are being appended by another task.
-    appending: Arc<Mutex<HashSet<Key>>>,
+    stream: Option<LeaderStream>,
+    appender: Appender,
     /// When the fetcher started to delay a due Fetch request in order to wait for partitions that
     /// are still flushing.
     held_since: Option<Instant>,
-    /// The partitions whose flushes that request may still be waiting for.
-    held_for: Vec<Arc<Hosted>>,
+    flush_wait: FlushWait,
     /// The partitions that must move between a small and a bulk fetcher, and have no fetch in
     /// flight.
     reclassified: Vec<Key>,
     turn: usize,
-    last_sent: Instant,
+    keepalive_at: Instant,
 }
 
 /// The requests that the partitions need next.
@@ -251,13 +226,12 @@ struct LeaderFetcher {
 struct DueRequests {
     epochs: Vec<RequestedPartition>,
     fetches: Vec<RequestedPartition>,
+    /// The partitions that move to the stream, each with the ticket of its first report.
+    streams: Vec<(Key, Ticket)>,
     /// The partitions that are flushing. Each wakes the fetcher when it is done.
     flushing: Vec<Arc<Hosted>>,
-    /// A partition is backing off, throttled or busy, and must be rechecked.
-    waiting: bool,
-    /// How long the replicas whose catch-up is being slowed down must wait. All pauses end at the
-    /// same time.
-    pause: Option<Duration>,
+    /// How soon to check the partitions that are backing off, paused, throttled or busy.
+    recheck: Option<Duration>,
 }
 
 impl LeaderFetcher {
@@ -280,19 +254,21 @@ impl LeaderFetcher {
             backoff: Backoff::new(MIN_BACKOFF, fetchers.limits.backoff.max(MIN_BACKOFF)),
             backoff_until: None,
             supervisor: fetchers.supervisor.clone(),
-            appending: Arc::default(),
+            stream: None,
+            appender: Appender::default(),
             held_since: None,
-            held_for: Vec::new(),
+            flush_wait: FlushWait::default(),
             reclassified: Vec::new(),
             turn: 0,
-            last_sent: Instant::now(),
+            keepalive_at: Instant::now(),
         }
     }
 
     async fn run(mut self, stop: CancellationToken) {
         let wake = Arc::clone(&self.shared.wake);
         while !stop.is_cancelled() {
-            let look_again = self.send_what_is_due();
+            let look_again = [self.send_what_is_due(), self.send_reports()];
+            let look_again = look_again.into_iter().flatten().min();
             // Reassign replicas here and not while the requests are built, because the pool locks
             // the fetch session, which is already locked then.
             if !self.reclassified.is_empty()
@@ -304,6 +280,7 @@ impl LeaderFetcher {
                 () = stop.cancelled() => return,
                 () = wake.notified() => {}
                 Some(returned) = self.requests.next(), if !self.requests.is_empty() => self.take(returned),
+                frame = stream::next_frame(&mut self.stream) => self.take_frames(frame),
                 () = wait(look_again), if look_again.is_some() => {}
             }
         }
@@ -313,7 +290,7 @@ impl LeaderFetcher {
     /// sooner.
     fn send_what_is_due(&mut self) -> Option<Instant> {
         let instant = Instant::now();
-        if let Some(until) = self.still_held(instant) {
+        if let Some(until) = self.flush_wait.until(instant) {
             return Some(until);
         }
         if let Some(until) = self.backoff_until {
@@ -325,8 +302,11 @@ impl LeaderFetcher {
         let shared = Arc::clone(&self.shared);
         let fetches = &mut *shared.fetches.lock();
         let broker_epoch = self.membership.epoch();
+        if broker_epoch != self.broker_epoch || fetches.is_empty() {
+            self.close_stream(fetches);
+        }
         if instant >= self.renew_at || broker_epoch != self.broker_epoch {
-            self.renew_at = instant + MAX_SESSION_AGE.min(self.limits.lag_time_max / 6);
+            self.renew_at = instant + self.session_age();
             self.broker_epoch = broker_epoch;
             fetches.renew();
         }
@@ -335,13 +315,14 @@ impl LeaderFetcher {
             fetches.renew();
             due_requests = self.due_requests(fetches, self.clock.now());
         }
-        let recheck = due_requests.waiting.then_some(RECHECK_INTERVAL);
-        let look_again = recheck
-            .into_iter()
-            .chain(due_requests.pause)
-            .min()
-            .map(|wait| instant + wait);
-        if !due_requests.epochs.is_empty() && self.lanes[EPOCHS_LANE].busy.is_none() {
+        for (key, ticket) in &due_requests.streams {
+            fetches.start_stream(*key, ticket.stream());
+        }
+        let look_again = due_requests.recheck.map(|wait| instant + wait);
+        let needs_keepalive = self.stream.is_some() && instant >= self.keepalive_at;
+        if (needs_keepalive || !due_requests.epochs.is_empty())
+            && self.lanes[EPOCHS_LANE].busy.is_none()
+        {
             let request = Request::Epochs(self.epochs_request(&due_requests.epochs));
             self.comparing = due_requests.epochs;
             self.send(EPOCHS_LANE, fetches.session(), request);
@@ -358,7 +339,7 @@ impl LeaderFetcher {
         };
         let held_until = *self.held_since.get_or_insert(instant) + FLUSH_LINGER;
         if !due_requests.flushing.is_empty() && instant < held_until {
-            self.held_for = due_requests.flushing;
+            self.flush_wait = FlushWait::new(due_requests.flushing, held_until);
             return Some(held_until);
         }
         self.held_since = None;
@@ -369,53 +350,44 @@ impl LeaderFetcher {
         look_again
     }
 
-    /// Returns until when the next Fetch request waits, if a flush still delays it. Every finished
-    /// flush wakes the fetcher, so checking all partitions each time would take quadratic time.
-    fn still_held(&mut self, now: Instant) -> Option<Instant> {
-        let until = self.held_since? + FLUSH_LINGER;
-        while now < until
-            && let Some(hosted) = self.held_for.last()
-        {
-            let log = hosted.try_with(|partition, _| partition.log_view());
-            if log.is_none_or(|log| log.flushed_end < log.log_end) {
-                return Some(until);
-            }
-            self.held_for.pop();
-        }
-        self.held_for.clear();
-        None
+    /// Returns how often all partitions are listed again, in a new session or in a report.
+    fn session_age(&self) -> Duration {
+        MAX_SESSION_AGE.min(self.limits.lag_time_max / 6)
     }
 
     fn due_requests(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueRequests {
         let mut due_requests = DueRequests::default();
         let class = *self.shared.class.lock();
         let is_receiving = self.shared.reachability.lock().is_receiving();
+        let mut recheck = None;
+        let mut recheck_in = |wait: Duration| recheck = Some(wait.min(recheck.unwrap_or(wait)));
         for (key, hosted) in fetches.idle() {
             let look = |partition: &mut Partition<_>, _: &mut _| {
                 let log = partition.log_view();
-                let told = partition.leaders_high_watermark();
                 (
                     partition.next_step(now),
-                    told,
+                    partition.next_report().is_some(),
+                    partition.leaders_high_watermark(),
                     log.flushed_end < log.log_end,
                 )
             };
-            let is_free = !hosted.hangs() && !self.appending.lock().contains(key);
+            let is_free = !hosted.hangs() && !self.appender.is_appending(*key);
             let seen = is_free.then(|| hosted.try_with(look)).flatten();
-            let Some((step, high_watermark, flushing)) = seen else {
-                due_requests.waiting = true;
+            let Some((step, may_stream, high_watermark, flushing)) = seen else {
+                recheck_in(RECHECK_INTERVAL);
                 continue;
             };
+            let wants_stream =
+                self.stream.is_some() && step.ticket().is_some_and(|ticket| !ticket.compares);
             let asked = RequestedPartition {
                 hosted: Arc::clone(hosted),
                 step,
-                high_watermark,
+                // A stream starts only after a response, and the leader answers for an idle
+                // partition only if the follower lacks its high watermark.
+                high_watermark: high_watermark.filter(|_| !wants_stream),
+                is_pipelined: false,
             };
-            let limit = hosted.fetching_limit();
-            let pause = hosted
-                .pacing
-                .copy_pause(now)
-                .filter(|_| !hosted.is_damaged());
+            let delay = fetch_delay(hosted, now);
             let is_reclassified = class.is_some_and(|own| own != hosted.classifier.lock().class());
             match step {
                 FollowerStep::Fetch { .. }
@@ -427,11 +399,16 @@ impl LeaderFetcher {
                 // again would transfer them twice.
                 FollowerStep::Fetch { ticket, .. }
                     if is_receiving && fetches.awaited(*key).any(|sent| sent == ticket) => {}
-                FollowerStep::Fetch { .. } if pause.is_some() => due_requests.pause = pause,
-                FollowerStep::Fetch { .. }
-                    if limit.is_some_and(|limit| limit.admit(now.monotonic).is_err()) =>
+                FollowerStep::Fetch { .. } if delay.is_some() => {
+                    recheck_in(delay.unwrap_or(RECHECK_INTERVAL));
+                }
+                FollowerStep::Fetch { leader, ticket, .. }
+                    if leader == self.shared.leader
+                        && wants_stream
+                        && may_stream
+                        && fetches.awaited(*key).next().is_none() =>
                 {
-                    due_requests.waiting = true;
+                    due_requests.streams.push((*key, ticket));
                 }
                 FollowerStep::EpochEnd { leader, .. } if leader == self.shared.leader => {
                     due_requests.epochs.push(asked);
@@ -443,9 +420,10 @@ impl LeaderFetcher {
                 // leader.
                 FollowerStep::EpochEnd { .. } | FollowerStep::Fetch { .. } => {}
                 FollowerStep::Nothing if flushing => due_requests.flushing.push(asked.hosted),
-                FollowerStep::Nothing => due_requests.waiting = true,
+                FollowerStep::Nothing => recheck_in(RECHECK_INTERVAL),
             }
         }
+        due_requests.recheck = recheck;
         // The response size is limited, so only the partition listed first is sure to get records.
         (due_requests.fetches).sort_by_cached_key(|one| fetches.served_in(one.hosted.key()));
         if let Some(first) = self.turn.checked_rem(due_requests.epochs.len()) {
@@ -457,17 +435,17 @@ impl LeaderFetcher {
     }
 
     fn send(&mut self, lane: usize, session: i32, request: Request) {
-        if std::mem::replace(&mut self.last_sent, Instant::now()).elapsed() > MAX_IDLE {
-            for lane in &mut self.lanes {
-                lane.connection = None;
-            }
-        }
-        let place = &mut self.lanes[lane];
-        place.busy = Some(session);
-        let connection = place
-            .connection
-            .take()
-            .filter(|connection| !connection.is_closed());
+        self.keepalive_at = Instant::now() + KEEPALIVE_INTERVAL;
+        self.lanes[lane].busy = Some(session);
+        let is_usable = |connection: &Connection| {
+            let last_read = connection.watch().last_read();
+            !connection.is_closed() && last_read.is_some_and(|at| at.elapsed() <= MAX_IDLE)
+        };
+        // Borrow another lane's idle connection rather than wait for a new one.
+        let idle = (lane..LANES).chain(0..lane);
+        let connection = idle
+            .filter_map(|lane| self.lanes[lane].connection.take())
+            .find(is_usable);
         let shared = Arc::clone(&self.shared);
         let dialer = self.dialer.clone();
         self.requests.push(Box::pin(async move {
@@ -480,92 +458,6 @@ impl LeaderFetcher {
                 took: began.elapsed(),
             }
         }));
-    }
-
-    fn fetch_request(&self, session_id: i32, asked: &[RequestedPartition]) -> FetchRequest {
-        let wait = self.limits.wait_max;
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for one in asked {
-            let FollowerStep::Fetch {
-                offset,
-                last_fetched_epoch,
-                current_leader_epoch,
-                log_start,
-                ..
-            } = one.step
-            else {
-                continue;
-            };
-            let partition = FetchPartition {
-                partition: one.hosted.index,
-                current_leader_epoch: current_leader_epoch.0,
-                fetch_offset: offset.0,
-                last_fetched_epoch: last_fetched_epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
-                log_start_offset: log_start.0,
-                partition_max_bytes: bounded(
-                    self.limits.partition_max_bytes.min(self.fetch_size.bytes),
-                ),
-                replica_directory_id: match one.hosted.is_full() {
-                    true => FULL_DIRECTORY.0,
-                    false => one.hosted.directory.0,
-                },
-                high_watermark: one.high_watermark.unwrap_or(Offset::UNKNOWN).0,
-            };
-            match topics.last_mut() {
-                Some(topic) if topic.topic_id == one.hosted.topic_id.0 => {
-                    topic.partitions.push(partition)
-                }
-                _ => topics.push(FetchTopic {
-                    topic_id: one.hosted.topic_id.0,
-                    partitions: vec![partition],
-                    ..Default::default()
-                }),
-            }
-        }
-        FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: self.membership.id.0,
-                replica_epoch: self.broker_epoch.map_or(-1, |epoch| epoch.0),
-            },
-            max_wait_ms: bounded(usize::try_from(wait.as_millis()).unwrap_or(usize::MAX)),
-            min_bytes: self.limits.min_bytes,
-            max_bytes: bounded(self.fetch_size.bytes),
-            session_id,
-            topics,
-            ..Default::default()
-        }
-    }
-
-    fn epochs_request(&self, asked: &[RequestedPartition]) -> OffsetForLeaderEpochRequest {
-        let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
-        for one in asked {
-            let FollowerStep::EpochEnd {
-                epoch,
-                current_leader_epoch,
-                ..
-            } = one.step
-            else {
-                continue;
-            };
-            let partition = OffsetForLeaderPartition {
-                partition: one.hosted.index,
-                current_leader_epoch: current_leader_epoch.0,
-                leader_epoch: epoch.0,
-            };
-            match topics.last_mut() {
-                Some(topic) if *topic.topic == *one.hosted.topic => {
-                    topic.partitions.push(partition)
-                }
-                _ => topics.push(OffsetForLeaderTopic {
-                    topic: one.hosted.topic.to_string(),
-                    partitions: vec![partition],
-                }),
-            }
-        }
-        OffsetForLeaderEpochRequest {
-            replica_id: self.membership.id.0,
-            topics,
-        }
     }
 
     /// Handles the outcome of a request and passes each partition its part of the response.
@@ -596,32 +488,45 @@ impl LeaderFetcher {
                 self.restart_session();
             }
             Ok(LeaderResponse::Fetched(response)) => {
-                let (came, parked) = (records_in(&response), self.limits.wait_max);
-                if self.fetch_size.is_saturated_by(came, took, parked) {
-                    self.shared.reachability.lock().saturated = Some(Instant::now());
-                }
-                self.fetch_size.learn(came, took, parked);
+                self.measure(&response, took);
                 self.responded(lane);
+                if response.can_stream
+                    && self.stream.is_none()
+                    && let Some(connection) = self.lanes[lane].connection.take()
+                {
+                    self.open_stream(connection);
+                }
                 self.take_fetched(session, response);
             }
             Ok(LeaderResponse::Epochs(response)) => {
                 self.responded(lane);
                 self.take_epochs(&compared, &response);
             }
-            Err(error) => {
-                self.restart_session();
-                if matches!(error, CallError::Closed(_) | CallError::Connect(_)) {
-                    self.shared.reachability.lock().broke();
-                }
-                if self.backoff.tries() == 1 {
-                    info!(leader = self.shared.leader.0, cause = %error, "cannot fetch from a leader");
-                } else {
-                    debug!(leader = self.shared.leader.0, cause = %error, "still cannot fetch from a leader");
-                }
-            }
+            Err(error) => self.request_failed(&error),
         }
         let is_awaited = |session| self.lanes.iter().any(|lane| lane.busy == Some(session));
         self.shared.fetches.lock().keep_earlier(is_awaited);
+    }
+
+    /// Adapts the fetch size to a response or frame that arrived after `took`.
+    fn measure(&mut self, response: &FetchResponse, took: Duration) {
+        let (came, parked) = (records_in(response), self.limits.wait_max);
+        if self.fetch_size.is_saturated_by(came, took, parked) {
+            self.shared.reachability.lock().saturated = Some(Instant::now());
+        }
+        self.fetch_size.learn(came, took, parked);
+    }
+
+    fn request_failed(&mut self, error: &CallError) {
+        self.restart_session();
+        if matches!(error, CallError::Closed(_) | CallError::Connect(_)) {
+            self.shared.reachability.lock().broke();
+        }
+        if self.backoff.tries() == 1 {
+            info!(leader = self.shared.leader.0, cause = %error, "cannot fetch from a leader");
+        } else {
+            debug!(leader = self.shared.leader.0, cause = %error, "still cannot fetch from a leader");
+        }
     }
 
     /// Backs off and starts a new session, because requests or responses may have been lost.
@@ -663,28 +568,9 @@ impl LeaderFetcher {
 
     fn take_partitions(&self, arrived: Vec<FetchedPartition>) {
         let handler = self.handler();
-        if !self.limits.several_disks {
-            handler.take_partitions(arrived, self.limits.own_threads);
-            return;
-        }
-        let mut by_disk: HashMap<DirectoryId, Vec<FetchedPartition>> = HashMap::new();
-        let mut appending = self.appending.lock();
-        for one in arrived {
-            appending.insert(one.0.key());
-            by_disk.entry(one.0.directory).or_default().push(one);
-        }
-        drop(appending);
-        for (_, arrived) in by_disk {
-            let (handler, appending) = (handler.clone(), Arc::clone(&self.appending));
-            let wake = Arc::clone(&self.shared.wake);
-            self.supervisor.spawn_finite(FETCHER, async move {
-                let keys: Vec<_> = arrived.iter().map(|(hosted, ..)| hosted.key()).collect();
-                handler.take_partitions(arrived, false);
-                for key in keys {
-                    appending.lock().remove(&key);
-                }
-                wake.notify_one();
-            });
+        match self.limits.several_disks {
+            true => (self.appender).submit(arrived, &handler, &self.supervisor, &self.shared.wake),
+            false => handler.take_partitions(arrived, self.limits.own_threads),
         }
     }
 
@@ -749,57 +635,12 @@ fn open(fetches: &mut FetcherSession<Arc<Hosted>>, asked: &[RequestedPartition])
     fetches.session()
 }
 
-enum Request {
-    /// A Fetch request, and how long the leader may hold it.
-    Fetch(FetchRequest, Duration),
-    Epochs(OffsetForLeaderEpochRequest),
-}
-
-/// Sends one request and awaits its response, connecting first if necessary. Returns the connection
-/// if it can be reused.
-async fn ask(
-    connection: Option<Connection>,
-    dialer: &BrokerDialer,
-    shared: &Shared,
-    lane: usize,
-    request: Request,
-) -> (Option<Connection>, Result<LeaderResponse, CallError>) {
-    let connection = match connection {
-        Some(connection) => connection,
-        None => {
-            let deadline = Instant::now() + CONNECT_TIMEOUT;
-            let address = shared.address.lock().clone();
-            match dialer
-                .dial(shared.leader, &address, &shared.client_id, deadline)
-                .await
-            {
-                Ok(connection) => connection,
-                Err(error) => return (None, Err(error)),
-            }
-        }
-    };
-    if let Request::Fetch(_, wait) = &request {
-        let in_flight = InFlight::new(&connection, *wait + TARGET_RESPONSE_TIME);
-        shared.reachability.lock().in_flight[lane] = Some(in_flight);
-    }
-    let answer = match request {
-        Request::Fetch(request, wait) => connection
-            .call_with_read_timeout(
-                FETCH_VERSION,
-                &request,
-                Instant::now() + wait + RESPONSE_TIMEOUT,
-                RESPONSE_TIMEOUT,
-            )
-            .await
-            .map(LeaderResponse::Fetched),
-        Request::Epochs(request) => connection
-            .call(EPOCHS_VERSION, &request, Instant::now() + RESPONSE_TIMEOUT)
-            .await
-            .map(LeaderResponse::Epochs),
-    };
-    // Drop the connection after an error: a late response would delay the next request.
-    let usable = answer.is_ok().then_some(connection);
-    (usable, answer)
+/// Returns how long pacing or a throttle delays the replica's next fetch or report.
+fn fetch_delay(hosted: &Hosted, now: Now) -> Option<Duration> {
+    let pause = hosted.pacing.copy_pause(now);
+    let is_throttled =
+        || (hosted.fetching_limit()).is_some_and(|limit| limit.admit(now.monotonic).is_err());
+    (pause.filter(|_| !hosted.is_damaged())).or_else(|| is_throttled().then_some(RECHECK_INTERVAL))
 }
 
 fn records_in(response: &FetchResponse) -> usize {
@@ -817,9 +658,7 @@ async fn wait(until: Option<Instant>) {
     }
 }
 
-fn bounded(bytes: usize) -> i32 {
-    i32::try_from(bytes).unwrap_or(i32::MAX)
-}
-
+#[cfg(test)]
+mod stream_tests;
 #[cfg(test)]
 mod tests;

@@ -37,6 +37,13 @@ message! {
         forgotten_topics_data: Vec<ForgottenTopic> [7..],
         /// The fetcher's rack (KIP-392).
         rack_id: String [11..],
+        /// Kuorum's own field, for followers only. If it is positive, the request has no response
+        /// of its own, and reports progress to the connection's stream. The value is how many bytes
+        /// of records the leader may send ahead of the reports.
+        stream_window_bytes: i32 [12..] tag 19317,
+        /// Kuorum's own field, set in a connection's first report. The leader then sends any number
+        /// of responses, called frames, with this request's correlation id.
+        opens_stream: bool [12..] tag 19318,
     }
 
     /// A follower.
@@ -75,6 +82,12 @@ message! {
         replica_directory_id: Uuid [17..] tag 0,
         /// The high watermark the follower knows (KIP-1166).
         high_watermark: i64 [18..] tag 1 = i64::MAX,
+        /// Kuorum's own field, in a report: together with the leader epoch, it identifies the
+        /// partition's stream.
+        stream_generation: i64 [12..] tag 19317,
+        /// Kuorum's own field, in a report: whether the leader may send more records before the
+        /// previous ones are reported.
+        is_pipelined: bool [12..] tag 19318,
     }
 
     /// The partitions of one topic to remove from the fetch session.
@@ -99,6 +112,8 @@ message! {
         responses: Vec<FetchableTopicResponse> [4..],
         /// The endpoints of the leaders named in `current_leader` (KIP-951).
         node_endpoints: Vec<NodeEndpoint> [16..] tag 0,
+        /// Kuorum's own field, for followers only: whether this connection can carry a stream.
+        can_stream: bool [12..] tag 19317,
     }
 
     /// The fetched data of one topic.
@@ -141,6 +156,8 @@ message! {
         /// Kuorum's own field, which throttles a follower outside the ISR: the percentage of its
         /// time that the follower may spend fetching. 0 means that the follower is not throttled.
         copy_share: i8 [12..] tag 19319,
+        /// Kuorum's own field, in a frame: where these records belong.
+        stream: StreamPosition [12..] tag 19320,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         /// A closer replica to fetch from; −1 for none (KIP-392).
@@ -156,6 +173,16 @@ message! {
         epoch: i32 [12..] = -1,
         /// The end offset of the epoch.
         end_offset: i64 [12..] = -1,
+    }
+
+    /// A position in a partition's stream.
+    StreamPosition {
+        /// The leader epoch in the report that started the stream.
+        leader_epoch: i32 [12..] = -1,
+        /// The `stream_generation` in that report.
+        generation: i64 [12..] = -1,
+        /// The offset that the leader read from.
+        offset: i64 [12..] = -1,
     }
 
     /// A leader.

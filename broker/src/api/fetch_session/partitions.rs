@@ -47,11 +47,20 @@ impl FetchPartitions {
 
     /// Adds a fetch at the end of the order, in place of the partition's earlier one. It is due.
     pub fn insert(&mut self, wanted: Wanted) {
-        let position = *self.positions.entry(wanted.key.clone()).or_insert_with(|| {
+        let position = self.reserve(&wanted.key);
+        self.put(position, wanted);
+    }
+
+    /// Returns the partition's position, and gives it one if it has none.
+    pub fn reserve(&mut self, key: &PartitionKey) -> usize {
+        *self.positions.entry(key.clone()).or_insert_with(|| {
             self.pending.push(None);
             self.pending.len() - 1
-        });
-        self.put(position, wanted);
+        })
+    }
+
+    pub fn get_mut(&mut self, position: usize) -> Option<&mut Wanted> {
+        Some(&mut self.pending[position].as_mut()?.wanted)
     }
 
     /// Like [`Self::insert`], but a partition that is already wanted keeps its place in the order.

@@ -16,6 +16,7 @@ fn wanted(partition: i32, fetch_offset: i64) -> Wanted {
         high_watermark: i64::MAX,
         max_bytes: 1 << 20,
         is_full: false,
+        cursor: None,
     }
 }
 

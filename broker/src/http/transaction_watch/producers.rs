@@ -156,7 +156,7 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
     let answer = match write_txn_markers(&asks, request, 1).await {
         Reply::Now(answer) => answer,
         Reply::Later(answer) => answer.await,
-        Reply::WithRanges(..) | Reply::Silent | Reply::Close(_) => {
+        Reply::WithRanges(..) | Reply::Frames(_) | Reply::Silent | Reply::Close(_) => {
             WriteTxnMarkersResponse::default()
         }
     };

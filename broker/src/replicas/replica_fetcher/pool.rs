@@ -180,11 +180,10 @@ impl Fetchers {
 
     /// Applies `num.replica.fetchers`. If the number changes, all replicas are divided anew.
     pub fn configure(self: &Arc<Self>, image: &MetadataImage) {
-        let configured = image.live_number(
-            self.membership.id,
-            "num.replica.fetchers",
-            self.limits.fetchers,
-        );
+        // Count fenced brokers too, so that a failover does not move all replicas.
+        let leaders = image.brokers().count().saturating_sub(1);
+        let default = (self.limits.fetchers).unwrap_or(derived(self.limits.cores, leaders));
+        let configured = image.live_number(self.membership.id, "num.replica.fetchers", default);
         let level = image.feature(KUORUM_VERSION);
         let per_leader = allowed(configured, level, descriptors::for_connections());
         let state = &mut *self.state.write();
@@ -381,6 +380,12 @@ impl Fetchers {
     }
 }
 
+/// Returns the number of fetchers per leader when `num.replica.fetchers` is not set. Following is up
+/// to half of a broker's work, so all leaders together get a fetcher for every second core.
+fn derived(cores: usize, leaders: usize) -> usize {
+    cores.div_ceil(2 * leaders.max(1)).max(1)
+}
+
 /// Returns how many fetchers may run for each leader at this level of `kuorum.version`.
 fn allowed(configured: usize, level: i16, max_connections: usize) -> Counts {
     // An older leader keeps one session per follower, so several fetchers would end each other's
@@ -421,6 +426,20 @@ mod tests {
     }
 
     #[test]
+    fn the_default_follows_the_cores_and_the_leaders() {
+        for row @ (cores, leaders, per_leader) in [
+            (1, 0, 1),
+            (2, 2, 1),
+            (4, 2, 1),
+            (16, 2, 4),
+            (32, 5, 4),
+            (32, 99, 1),
+        ] {
+            assert_eq!(derived(cores, leaders), per_leader, "{row:?}");
+        }
+    }
+
+    #[test]
     fn a_client_id_names_its_fetcher() {
         for (index, client_id) in [(0, "broker-1-fetcher"), (63, "broker-1-fetcher-63")] {
             let fetcher = FetcherId {
@@ -442,7 +461,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_replica_is_with_one_fetcher_of_its_class_from_level_four() {
-        let broker = TestBroker::with(&[]).await;
+        let broker = TestBroker::configured("num.replica.fetchers=1", &[]).await;
         broker.fetchers.stop.cancel();
         let topic = Topic {
             replicas: &[2, 1],

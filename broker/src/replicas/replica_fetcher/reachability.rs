@@ -6,7 +6,7 @@ use std::time::Duration;
 use kuorum_transport::{Connection, Watch};
 use tokio::time::Instant;
 
-use super::LANES;
+use super::STREAM_LANE;
 
 /// How long Metadata requests wait for a new leader, after this broker loses its connection to the
 /// old one. This is normally enough time for the controllers to fence a dead leader. The time is
@@ -29,8 +29,9 @@ pub(super) struct Reachability {
     lost: Option<Instant>,
     /// The time at which the last full or slow response arrived.
     pub(super) saturated: Option<Instant>,
-    /// The Fetch request in flight on each of the fetcher's connections ("lanes").
-    pub(super) in_flight: [Option<InFlight>; LANES],
+    /// The Fetch request in flight on each of the fetcher's connections ("lanes"), and the
+    /// stream's next frame.
+    pub(super) in_flight: [Option<InFlight>; STREAM_LANE + 1],
 }
 
 /// A Fetch request whose response is incomplete.
@@ -43,12 +44,12 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(connection: &Connection, patience: Duration) -> Self {
+    pub(super) fn new(connection: &Connection, timeout: Duration) -> Self {
         let sent = Instant::now();
         Self {
             connection: connection.watch(),
             sent,
-            due: sent + patience,
+            due: sent + timeout,
         }
     }
 

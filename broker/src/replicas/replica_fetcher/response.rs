@@ -1,4 +1,4 @@
-//! Applies each part of a leader's Fetch response to its partition.
+//! Applies each part of a leader's Fetch response or frame to its partition.
 
 use std::sync::Arc;
 
@@ -53,20 +53,25 @@ impl ResponseHandler {
         ticket: &Ticket,
         data: PartitionData,
     ) -> Option<u64> {
-        let now = self.clock.now();
+        let (now, is_frame) = (self.clock.now(), data.stream.offset >= 0);
+        let failed = |failure| match is_frame {
+            // The fetch that follows the stream meets the same failure, and handles it.
+            true => hosted.with(|partition, effects| partition.end_stream(ticket, effects)),
+            false => self.failed(hosted, ticket, failure),
+        };
         if data.error_code != ErrorCode::None.code() {
             let log_start = (data.log_start_offset >= 0).then_some(Offset(data.log_start_offset));
             debug!(topic = %hosted.topic, partition = hosted.index, leader = self.leader.0,
                    error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
                    "a leader refused a fetch");
-            self.failed(hosted, ticket, failure(data.error_code, log_start));
+            failed(failure(data.error_code, log_start));
             return None;
         }
         let appends = size_of_records(&data) > 0 && !ticket.compares;
         if appends && hosted.space().level() == SpaceLevel::Exhausted {
             // The disk has no space left, and a failed write would take the log directory offline
             // until a restart. So drop the records and fetch them again later.
-            self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
+            failed(FetchFailure::WaitForMetadata);
             return None;
         }
         let diverging = (data.diverging_epoch.end_offset >= 0).then_some((
@@ -87,7 +92,10 @@ impl ResponseHandler {
         }
         let act = || {
             hosted.with(|partition, effects| {
-                partition.on_fetched(ticket, &fetched, now, effects);
+                match is_frame {
+                    true => partition.on_frame(ticket, &fetched, now, effects),
+                    false => partition.on_fetched(ticket, &fetched, now, effects),
+                }
                 let size = response_size(&fetched, catch_up, partition.log_view().log_end);
                 hosted.classifier.lock().observe(size, now.monotonic);
                 // Ignore a response from an earlier leader epoch. This replica may be the leader by

@@ -1,5 +1,5 @@
-//! The follower side of a fetch session: which partitions have a pending fetch at the leader, and
-//! which need a new one. The leader side is `follower_session`.
+//! The follower side of a fetch session: which partitions have a pending fetch at the leader,
+//! which need a new one, and which are streamed. The leader side is `follower_session`.
 //!
 //! Invariant: a partition has at most one pending fetch per session, so a response is never
 //! ambiguous. Cancelling a pending fetch requires a new session.
@@ -7,7 +7,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use kuorum_protocol::LeaderEpoch;
-use kuorum_replication::Ticket;
+use kuorum_replication::stream::StreamId;
+use kuorum_replication::{FollowerStep, Ticket};
 
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::messages::fetch::NO_SESSION;
@@ -18,9 +19,15 @@ pub(super) struct FetcherSession<R> {
     following: HashMap<Key, R>,
     session: i32,
     /// The partitions for which a fetch has been sent to the leader and not answered yet, each with
-    /// the token that identifies that fetch. Every followed partition is either here or in `idle`.
+    /// the token that identifies that fetch. Every followed partition is here, in `idle` or in
+    /// `streamed`.
     open: HashMap<Key, Ticket>,
     idle: BTreeSet<Key>,
+    streamed: HashMap<Key, Streamed>,
+    /// The streamed partitions that may have something to report.
+    changed: BTreeSet<Key>,
+    /// The partitions whose streams have ended, and that the leader has not been told about.
+    forgotten: Vec<Key>,
     /// The unanswered fetches of earlier sessions, by session id. Their responses are still
     /// accepted, because on a slow link every response might arrive only after its session was
     /// replaced.
@@ -30,6 +37,22 @@ pub(super) struct FetcherSession<R> {
     responses: u64,
 }
 
+/// A partition's stream.
+#[derive(Debug)]
+pub(super) struct Streamed {
+    id: StreamId,
+    pub(super) last_report: Option<FollowerStep>,
+    /// Whether the leader expects a report even if the report has not changed.
+    pub(super) must_report: bool,
+}
+
+impl Streamed {
+    /// Whether `report` belongs to this stream.
+    pub(super) fn continues_with(&self, report: &FollowerStep) -> bool {
+        report.ticket().map(|ticket| ticket.stream()) == Some(self.id)
+    }
+}
+
 impl<R> Default for FetcherSession<R> {
     fn default() -> Self {
         Self {
@@ -37,6 +60,9 @@ impl<R> Default for FetcherSession<R> {
             session: 1,
             open: HashMap::new(),
             idle: BTreeSet::new(),
+            streamed: HashMap::new(),
+            changed: BTreeSet::new(),
+            forgotten: Vec::new(),
             earlier: HashMap::new(),
             served_in: HashMap::new(),
             responses: 0,
@@ -61,7 +87,11 @@ impl<R> FetcherSession<R> {
         match self.open.get(&key) {
             Some(ticket) if ticket.leader_epoch == epoch => {}
             Some(_) => self.renew(),
-            None => drop(self.idle.insert(key)),
+            None => match self.streamed.get(&key) {
+                Some(stream) if stream.id.leader_epoch == epoch => drop(self.changed.insert(key)),
+                Some(_) => self.end_stream(key),
+                None => drop(self.idle.insert(key)),
+            },
         }
     }
 
@@ -70,6 +100,7 @@ impl<R> FetcherSession<R> {
         if self.open.contains_key(&key) {
             self.renew();
         }
+        self.end_stream(key);
         self.following.remove(&key);
         self.idle.remove(&key);
         self.served_in.remove(&key);
@@ -80,6 +111,10 @@ impl<R> FetcherSession<R> {
 
     pub(super) fn follows(&self, key: Key) -> bool {
         self.following.contains_key(&key)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.following.is_empty()
     }
 
     pub(super) fn session(&self) -> i32 {
@@ -149,6 +184,82 @@ impl<R> FetcherSession<R> {
     /// session with a given id has such a request.
     pub(super) fn keep_earlier(&mut self, is_awaited: impl Fn(i32) -> bool) {
         self.earlier.retain(|session, _| is_awaited(*session));
+    }
+
+    /// Moves an idle partition to the stream `id`, which its first report starts.
+    pub(super) fn start_stream(&mut self, key: Key, id: StreamId) {
+        assert!(self.idle.remove(&key), "a partition is fetched or streamed");
+        let stream = Streamed {
+            id,
+            last_report: None,
+            must_report: true,
+        };
+        self.streamed.insert(key, stream);
+        self.changed.insert(key);
+    }
+
+    /// Returns a streamed partition to ordinary fetches.
+    pub(super) fn end_stream(&mut self, key: Key) {
+        if self.streamed.remove(&key).is_some() {
+            self.changed.remove(&key);
+            self.idle.insert(key);
+            self.forgotten.push(key);
+        }
+    }
+
+    /// Returns all partitions to ordinary fetches, because the stream's connection is closed.
+    pub(super) fn end_streams(&mut self) {
+        self.idle.extend(self.streamed.drain().map(|(key, _)| key));
+        self.changed.clear();
+        self.forgotten.clear();
+    }
+
+    /// Notes that a frame has an entry for the partition, and returns its replica. Returns `None` if
+    /// the stream `id` has ended. An entry without records must be answered with a report.
+    pub(super) fn on_frame(&mut self, key: Key, id: StreamId, is_empty: bool) -> Option<&R> {
+        let stream = self.streamed.get_mut(&key)?;
+        if stream.id != id {
+            return None;
+        }
+        stream.must_report |= is_empty;
+        self.changed.insert(key);
+        self.following.get(&key)
+    }
+
+    /// Makes a report due for every streamed partition.
+    pub(super) fn report_all(&mut self) {
+        for (key, stream) in &mut self.streamed {
+            stream.must_report = true;
+            self.changed.insert(*key);
+        }
+    }
+
+    /// Returns the streamed partitions that may have something to report, ordered by topic and
+    /// partition.
+    pub(super) fn changed(&self) -> impl Iterator<Item = (Key, &R, &Streamed)> {
+        let keys = self.changed.iter();
+        keys.map(|key| (*key, &self.following[key], &self.streamed[key]))
+    }
+
+    pub(super) fn forgotten(&self) -> &[Key] {
+        &self.forgotten
+    }
+
+    /// Notes that a request has carried `reports` and the [forgotten](Self::forgotten) partitions.
+    pub(super) fn reported(&mut self, reports: impl Iterator<Item = (Key, FollowerStep)>) {
+        self.forgotten.clear();
+        for (key, report) in reports {
+            if let Some(stream) = self.streamed.get_mut(&key) {
+                (stream.last_report, stream.must_report) = (Some(report), false);
+            }
+        }
+    }
+
+    /// Notes that these partitions have nothing to report until their next frame.
+    pub(super) fn settle(&mut self, keys: &[Key]) {
+        for key in keys {
+            self.changed.remove(key);
+        }
     }
 }
 

@@ -12,12 +12,13 @@ use kuorum_transport::SystemNetwork;
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 
-use super::reachability::UNREACHABLE_WINDOW;
+use super::reachability::{InFlight, UNREACHABLE_WINDOW};
 use super::*;
 use crate::testing::{TestBroker, Topic, batch, topic_id};
 
 const LIMITS: FetchLimits = FetchLimits {
-    fetchers: 1,
+    fetchers: Some(1),
+    cores: 2,
     wait_max: Duration::from_millis(500),
     min_bytes: 1,
     backoff: Duration::from_secs(1),
@@ -29,7 +30,7 @@ const LIMITS: FetchLimits = FetchLimits {
 };
 
 /// Creates a fetcher for the partitions of `orders`, which broker 2 leads.
-fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
+pub(super) fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     let fetchers = Fetchers::new(
         broker.services.clock.clone(),
         Arc::clone(&broker.services.membership),
@@ -77,7 +78,7 @@ fn exchange(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], response:
 }
 
 /// Returns the due requests once all flushes and backoffs have ended.
-async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
+pub(super) async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
     let wake = Arc::clone(&fetcher.shared.wake);
     loop {
         let later = fetcher.clock.now() + Duration::from_secs(1);
@@ -91,14 +92,14 @@ async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
     }
 }
 
-fn indexes(asked: &[RequestedPartition]) -> Vec<i32> {
+pub(super) fn indexes(asked: &[RequestedPartition]) -> Vec<i32> {
     let mut indexes: Vec<i32> = asked.iter().map(|one| one.hosted.index).collect();
     indexes.sort_unstable();
     indexes
 }
 
 /// One record, as the leader has it at this offset.
-fn record_at(offset: i64) -> Vec<u8> {
+pub(super) fn record_at(offset: i64) -> Vec<u8> {
     let mut bytes = batch(&["x"]).to_vec();
     let mut batch = BatchMut::parse(&mut bytes).expect("a batch");
     batch.set_base_offset(Offset(offset));
@@ -107,7 +108,11 @@ fn record_at(offset: i64) -> Vec<u8> {
 }
 
 /// The leader responds with these records for partitions 0, 1, …, all below its high watermark.
-fn responded(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], records: Vec<Vec<u8>>) {
+pub(super) fn responded(
+    fetcher: &mut LeaderFetcher,
+    asked: &[RequestedPartition],
+    records: Vec<Vec<u8>>,
+) {
     told(fetcher, asked, 0, records);
 }
 
@@ -363,7 +368,7 @@ async fn a_fetch_waits_for_a_flush_but_no_longer_than_the_linger() {
         assert_eq!(fetcher.send_what_is_due(), Some(until));
     }
     assert_eq!(fetcher.turn, scans + 1, "later wake-ups scan nothing");
-    assert_eq!(fetcher.still_held(until), None);
+    assert_eq!(fetcher.flush_wait.until(until), None);
     assert_eq!(fetcher.send_what_is_due(), Some(until));
     assert!(fetcher.requests.is_empty());
 
@@ -492,50 +497,4 @@ async fn a_fetcher_that_panics_is_reported() {
     fetchers.follow(&hosted, BrokerId(2), LeaderEpoch(0));
     let ended = supervisor.reported().await;
     assert!(ended.what.contains(FETCHER), "{ended:?}");
-}
-
-#[test]
-fn only_a_full_or_a_large_and_slow_response_shows_saturation() {
-    let (fetch_size, parked) = (FetchSize::new(10 << 20), Duration::from_millis(500));
-    for row @ (came, millis, expected) in [
-        (0, 500, false),
-        (1_000, 4_000, false),
-        (1 << 20, 100, false),
-        (1 << 20, 4_000, true),
-        (6 << 20, 100, true),
-    ] {
-        let found = fetch_size.is_saturated_by(came, Duration::from_millis(millis), parked);
-        assert_eq!(found, expected, "{row:?}");
-    }
-}
-
-#[test]
-fn the_fetch_size_adapts_to_the_link() {
-    let (most, parked) = (10 << 20, Duration::from_millis(500));
-    let mut fetch_size = FetchSize::new(most);
-    // Each row is a series of identical responses: how many there are, the divisor that gives their
-    // size from the current fetch size, the milliseconds that each takes, and the fetch size
-    // expected afterwards.
-    for (times, share, millis, then) in [
-        (1, 1, 40_000, most / 2),
-        (1, 1_000, 2_000, most / 4),
-        (1, 4, 9_000, most / 32),
-        (20, 1, 2_000, MIN_FETCH_BYTES),
-        (5, 100, 400, MIN_FETCH_BYTES),
-        (5, 1, 1_400, MIN_FETCH_BYTES),
-        (1, 1, 100, 2 * MIN_FETCH_BYTES),
-        (20, 1, 100, most),
-    ] {
-        for _ in 0..times {
-            let took = Duration::from_millis(millis);
-            fetch_size.learn(fetch_size.bytes / share, took, parked);
-        }
-        assert_eq!(
-            fetch_size.bytes, then,
-            "{times} times {share} in {millis} ms"
-        );
-    }
-    let mut small = FetchSize::new(1_000);
-    small.learn(1_000, Duration::from_secs(9), parked);
-    assert_eq!(small.bytes, 1_000, "what is configured is never exceeded");
 }

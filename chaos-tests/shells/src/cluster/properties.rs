@@ -29,6 +29,10 @@ pub(super) fn required(machine: Machine) -> Properties {
             ("admin.allow.unauthenticated", "true".to_owned()),
         ],
     });
+    if let Machine::Broker(_) = machine {
+        // The default depends on the machine's cores, so a seed would not replay elsewhere.
+        lines.insert("num.replica.fetchers", "1".to_owned());
+    }
     let voters = CONTROLLERS.map(|id| format!("{id}@{}:{QUORUM_PORT}", controller_host(id)));
     lines.insert("controller.quorum.voters", voters.join(","));
     // Turn off the audit log, because it would be written to the real disk instead of the simulated

@@ -70,6 +70,8 @@ settings! {
         /// How long a follower may lag behind the leader before it is removed from the ISR.
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
         /// The number of fetchers that replicate from each leader. Each fetcher can use one core.
+        /// Unless this is set, the broker runs one fetcher for every second core, divided among the
+        /// other brokers, and at least one per leader.
         /// The broker starts additional fetchers for large transfers when needed, so that these
         /// transfers do not delay small writes. This setting also limits the number of additional
         /// fetchers. At most 32 regular and 32 additional fetchers run per leader.
@@ -216,6 +218,8 @@ settings! {
         archive: ArchiveConfig = ArchiveConfig::read(values);
         schema_registry: Option<RegistryOptions> = RegistryOptions::read(values);
         share: ShareConfig = ShareConfig::read(values);
+        /// Whether the file sets `num.replica.fetchers`.
+        sets_replica_fetchers: bool = values.explicit("num.replica.fetchers").is_some();
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// This broker's estimate of the longest time that the controller waits for a heartbeat
         /// before fencing it. It is only an estimate, because the controller takes the real timeout

@@ -6,6 +6,7 @@
 mod out_of_range;
 mod remote;
 mod response;
+mod stream;
 mod turn;
 mod waiting;
 
@@ -17,7 +18,9 @@ use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
 use crate::api::context::Context;
-use crate::api::fetch_session::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest, TopicKey, Wanted};
+use crate::api::fetch_session::{
+    FINAL_EPOCH, INITIAL_EPOCH, Limits, SessionRequest, TopicKey, Wanted,
+};
 use crate::api::pending_writes::await_own_writes;
 use crate::api::reply::Reply;
 use crate::replicas::replica_fetcher::{FULL_DIRECTORY, FetcherId};
@@ -57,6 +60,11 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
             ),
             false => refused(&request, error, error),
         };
+    }
+    if let Reader::Replica { broker, .. } = requester.reader
+        && request.stream_window_bytes > 0
+    {
+        return stream::report(cx, (broker, requester), request, version);
     }
     await_own_writes(cx).await;
     let (id, epoch) = (request.session_id, request.session_epoch);
@@ -202,14 +210,6 @@ impl Requester {
     }
 }
 
-/// The size and wait limits of a fetch.
-#[derive(Clone, Copy, Debug)]
-struct Limits {
-    min_bytes: usize,
-    max_bytes: usize,
-    max_wait: Duration,
-}
-
 impl Limits {
     fn read(cx: &Context, request: &FetchRequest) -> Self {
         let max_bytes = usize::try_from(request.max_bytes)
@@ -239,6 +239,7 @@ fn named(request: FetchRequest, version: i16) -> Vec<Wanted> {
             high_watermark: partition.high_watermark,
             max_bytes: partition.partition_max_bytes,
             is_full: partition.replica_directory_id == FULL_DIRECTORY.0,
+            cursor: None,
         }));
     }
     named

@@ -3,6 +3,7 @@
 mod consumer_sessions;
 mod cut_off;
 mod follower_sessions;
+mod follower_streams;
 mod gaps;
 mod holds;
 mod refusals;

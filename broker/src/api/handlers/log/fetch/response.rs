@@ -8,7 +8,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
-    LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    LeaderIdAndEpoch, NO_SESSION, NodeEndpoint, PartitionData, StreamPosition,
 };
 use kuorum_storage::EndedTransaction;
 
@@ -36,7 +36,7 @@ pub(super) fn build_response(
     let (mut bytes, mut failed) = (0, 0);
     for (wanted, read) in sent {
         let (topic, index) = &wanted.key;
-        let partition = match read {
+        let mut partition = match read {
             Read::Found(mut outcome) => {
                 bytes += outcome.size();
                 if !requester.is_replica() && outcome.size() > 0 {
@@ -54,6 +54,13 @@ pub(super) fn build_response(
                 failure.to_response(*index, requester, &image, &cx.listener, &mut endpoints)
             }
         };
+        if let Some((stream, offset)) = wanted.cursor {
+            partition.stream = StreamPosition {
+                leader_epoch: stream.leader_epoch.0,
+                generation: stream.generation.cast_signed(),
+                offset: offset.0,
+            };
+        }
         match responses.last_mut() {
             // Partitions keep their fetch order, so only consecutive ones share a topic entry. The
             // same topic may therefore appear more than once in the response.
@@ -69,6 +76,7 @@ pub(super) fn build_response(
     cx.metrics.failed_fetch_requests.inc_by(failed);
     let response = FetchResponse {
         session_id,
+        can_stream: requester.is_replica() && session_id != NO_SESSION,
         responses,
         node_endpoints: endpoints
             .into_nodes()

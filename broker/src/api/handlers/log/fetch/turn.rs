@@ -128,6 +128,18 @@ impl<'a> Reading<'a> {
             }
             Reader::Consumer { .. } => None,
         };
+        let mut reading = Self::begin_frame(cx, requester, limits, parked);
+        reading.newer_fetch = newer_fetch;
+        reading
+    }
+
+    /// Like [`Self::begin`], but neither supersedes a fetch nor can be superseded, as a stream needs.
+    pub(super) fn begin_frame(
+        cx: &'a Context,
+        requester: &'a Requester,
+        limits: Limits,
+        parked: Arc<ParkedFetch>,
+    ) -> Self {
         parked.request_began();
         let began = Instant::now();
         Self {
@@ -137,7 +149,7 @@ impl<'a> Reading<'a> {
             parked,
             began,
             may_redirect: cx.redirects.begin_fetch(began),
-            newer_fetch,
+            newer_fetch: None,
         }
     }
 
@@ -344,13 +356,9 @@ fn read_one(
     };
     let mut spec = ReadSpec {
         from_follower: is_near && hears_leader(),
-        from: Offset(wanted.fetch_offset),
         max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(budget),
         at_least_one: is_first && wait.is_none(),
-        current_leader_epoch: known_epoch(wanted.current_leader_epoch),
-        last_fetched_epoch: known_epoch(wanted.last_fetched_epoch),
-        log_start: (wanted.log_start_offset >= 0).then_some(Offset(wanted.log_start_offset)),
-        reader: requester.reader,
+        ..read_spec(wanted, requester.reader)
     };
     let mut tries = 0;
     loop {
@@ -429,6 +437,21 @@ fn read_one(
     }
 }
 
+/// Returns the position of `wanted` as a read of no records.
+pub(super) fn read_spec(wanted: &Wanted, reader: Reader) -> ReadSpec {
+    ReadSpec {
+        from: Offset(wanted.fetch_offset),
+        max_bytes: 0,
+        at_least_one: false,
+        current_leader_epoch: known_epoch(wanted.current_leader_epoch),
+        last_fetched_epoch: known_epoch(wanted.last_fetched_epoch),
+        log_start: (wanted.log_start_offset >= 0).then_some(Offset(wanted.log_start_offset)),
+        reader,
+        from_follower: false,
+        cursor: wanted.cursor.map(|(_, cursor)| cursor),
+    }
+}
+
 /// Counts the bytes that were read against the replication quota, if the reader is a throttled
 /// follower.
 fn charge(cx: &Context, hosted: &Arc<Hosted>, requester: &Requester, outcome: &ReadOutcome) {
@@ -468,6 +491,13 @@ impl From<ReadOutcome> for Read {
 }
 
 impl Read {
+    pub(super) fn outcome(&self) -> Option<&ReadOutcome> {
+        match self {
+            Self::Found(outcome) => Some(outcome),
+            Self::Failed(_) => None,
+        }
+    }
+
     /// Returns the size of the records that were read, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
@@ -498,7 +528,7 @@ impl Read {
     /// Whether the read stopped early, at the size limit or the end of a segment.
     fn is_cut_short(&self, wanted: &Wanted) -> bool {
         match self {
-            Self::Found(outcome) => outcome.is_cut_short(Offset(wanted.fetch_offset)),
+            Self::Found(outcome) => outcome.is_cut_short(wanted.start()),
             Self::Failed(_) => false,
         }
     }

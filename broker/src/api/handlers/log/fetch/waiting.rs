@@ -10,6 +10,7 @@ use super::turn::{Read, Reading};
 use crate::api::fetch_memory::Reservation;
 use crate::api::fetch_session::{FetchPlan, PendingFetch, Wanted};
 use crate::api::follower_session::FollowerSession;
+use crate::api::follower_stream::FollowerStream;
 
 /// The partitions that were read, and the memory that is reserved for their records.
 type Reads = (Vec<(PendingFetch, Read)>, Option<Reservation>);
@@ -19,16 +20,35 @@ pub(super) async fn read_for_follower(
     reading: &Reading<'_>,
     session: &FollowerSession,
 ) -> Vec<(Wanted, Read)> {
-    // Without records, a result is worth sending only if the follower has yet to learn the high
-    // watermark, or is outside the ISR. It can rejoin only by fetching the partition again, and it
-    // sends that fetch only after it has received a result.
     let on_idle = |pending: PendingFetch, outcome: ReadOutcome| {
-        if !outcome.is_in_sync || outcome.high_watermark.0 > pending.wanted.high_watermark {
+        if is_worth_sending(&pending.wanted, &outcome) {
             session.note(pending, outcome);
         }
     };
     let reads = read_until(reading, true, || session.take_due(), on_idle).await;
     reads.map_or_else(Vec::new, |(answers, _)| session.close(answers))
+}
+
+/// Reads for a follower's stream, and returns the entries of its next frame.
+pub(super) async fn read_for_stream(
+    reading: &Reading<'_>,
+    stream: &FollowerStream,
+) -> Vec<(Wanted, Read)> {
+    let on_idle = |pending: PendingFetch, outcome: ReadOutcome| {
+        if is_worth_sending(&pending.wanted, &outcome) {
+            stream.note(pending, outcome);
+        }
+    };
+    let reads = read_until(reading, true, || stream.take_due(), on_idle).await;
+    let answers = reads.map_or_else(Vec::new, |(answers, _)| answers);
+    stream.finish_frame(answers, Read::outcome)
+}
+
+/// Whether a follower needs a result that has no records. It does if it has yet to learn the high
+/// watermark. It also does if it is outside the ISR: it rejoins only by asking for the partition
+/// again, and it asks again only after a result.
+fn is_worth_sending(wanted: &Wanted, outcome: &ReadOutcome) -> bool {
+    !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark
 }
 
 /// Reads for any other fetch. Returns the latest result of each partition that was read, in fetch
