@@ -34,17 +34,20 @@ def request(port: int, method: str, path: str, body: str | None = None) -> str:
 
 
 class Cluster:
-    def __init__(self, name, directory, port, command, environment, credentials):
+    def __init__(self, name, directory, port, command, environment, credentials, hosts=None):
+        """`hosts` maps each node's address to its network namespace. The default is loopback."""
         self.name, self.directory, self.port = name, directory, port
         self.command, self.environment = command, environment
-        self.bootstrap = ",".join(f"127.0.0.1:{port + n}" for n in range(3))
+        self.environment["HOSTS"] = " ".join(map("=".join, (hosts or {}).items()))
+        self.addresses = list(hosts or ["127.0.0.1"] * 3)
+        self.bootstrap = ",".join(f"{host}:{port + n}" for n, host in enumerate(self.addresses))
         self.credentials, self.login = credentials, {}
 
     def __enter__(self):
         # Otherwise another run's cluster could answer in the place of this one.
         socket.create_server(("127.0.0.1", self.port)).close()
         if self.credentials:
-            self.login = self.credentials.create()
+            self.login = self.credentials.create(self.addresses)
             if isinstance(self, Kafka):
                 self.credentials.adapt_to_kafka()
         self.owner = subprocess.Popen(
@@ -96,7 +99,8 @@ class Cluster:
 class Kuorum(Cluster):
     durabilities = {name: {"acks.durability": name} for name in ("page.cache", "flushed")}
 
-    def __init__(self, name, scratch, port, programs, settings="", secured=False, emulated=False):
+    def __init__(self, name, scratch, port, programs, settings="", secured=False, emulated=False,
+                 hosts=None):
         self.programs = programs
         if emulated:
             programs = disk.wrap(programs, scratch / f"{name}-emulated")
@@ -104,9 +108,8 @@ class Kuorum(Cluster):
         credentials = security.Credentials(programs, scratch / name / "security")
         super().__init__(name, scratch / name, port, [ROOT / "deploy/cluster.sh"], {
             "CLUSTER_DIR": str(scratch / name), "PORT_BASE": str(port), "BIN_DIR": str(programs),
-            "HOSTS": "",
             "SET": f"auto.create.topics.enable=false log.segment.delete.delay.ms=200 {settings}",
-            "SECURE": str(int(secured))}, credentials if secured else None)
+            "SECURE": str(int(secured))}, credentials if secured else None, hosts)
         self.admin_port = port + 40
 
     def discard(self):
@@ -162,11 +165,11 @@ class Kafka(Cluster):
     SETTINGS = ("auto.create.topics.enable=false log.segment.delete.delay.ms=200 "
                 "log.initial.task.delay.ms=200")
 
-    def __init__(self, scratch, port, credentials=None):
+    def __init__(self, scratch, port, credentials=None, settings="", hosts=None):
         command = [HERE / "kafka.sh", scratch / "kafka", str(port)]
-        environment = {"SET": self.SETTINGS,
+        environment = {"SET": f"{self.SETTINGS} {settings}",
                        "SECURITY": str(credentials.directory) if credentials else ""}
-        super().__init__("kafka", scratch / "kafka", port, command, environment, credentials)
+        super().__init__("kafka", scratch / "kafka", port, command, environment, credentials, hosts)
 
     def reassign(self, plan: Path) -> None:
         self.script("reassign", plan)

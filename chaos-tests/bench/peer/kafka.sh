@@ -6,7 +6,10 @@
 # SECURITY=DIRECTORY, written by `kuorum security init` for node-1 to node-3, makes `up` use TLS on
 # all links, SCRAM and ACLs. Brokers then replicate on PORT+10 to PORT+12. If it has a file
 # plain.users, with user_NAME="PASSWORD" for each user, those may log in with PLAIN too.
-# SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
+# SET="key=value …" adds settings, in which @NODE_ID@ stands for the node's id.
+# HOSTS="ip=namespace ip=namespace ip=namespace" puts each broker and its controller in a network
+# namespace that exists already.
+# Maven brings the jars into KAFKA_LIB on first use, or with `fetch`.
 # KEEP_SESSION=1 leaves the nodes in the caller's session.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
@@ -18,16 +21,18 @@ CONTROLLERS=(101 102 103)
 NODES=(1 2 3 "${CONTROLLERS[@]}")
 
 die() { echo "kafka.sh: $*" >&2; exit 1; }
-usage() { die "usage: up|single|combined DIRECTORY PORT | pids DIRECTORY | kill|start DIRECTORY 1-3 | empty DIRECTORY PORT 1-3 | reassign DIRECTORY PORT FILE | clean DIRECTORY"; }
+usage() { die "usage: up|single|combined DIRECTORY PORT | fetch|pids DIRECTORY | kill|start DIRECTORY 1-3 | empty DIRECTORY PORT 1-3 | reassign DIRECTORY PORT FILE | clean DIRECTORY"; }
 is_single() { [ ${#NODES[@]} = 1 ]; }
 is_combined() { [ ${#NODES[@]} -le 3 ]; }
 is_broker() { [ "$1" -lt 100 ]; }
 home() { if is_broker "$1"; then echo "$dir/broker-$1"; else echo "$dir/controller-${1#10}"; fi; }
-address() { echo "127.0.0.1:$((port + ($1 < 100 ? $1 - 1 : $1 - 101 + 30)))"; }
+host() { local all; read -ra all <<<"${HOSTS:-}"; echo "${all[($1 - 1) % 10]:-127.0.0.1}"; }
+address() { echo "$(host "$1" | cut -d= -f1):$((port + ($1 < 100 ? $1 - 1 : $1 - 101 + 30)))"; }
 uuid() { echo "A$(head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c2-21)A"; }
 artifact() { echo "<groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version>"; }
 
 fetch() {
+    [ ! -f "$KAFKA_LIB/kafka_2.13-$VERSION.jar" ] || return 0
     command -v mvn >/dev/null || die "Maven (mvn) is needed to get Kafka $VERSION"
     # Kafka's distribution has the two log4j bindings beside what its poms name.
     cat >"$dir/pom.xml" <<XML
@@ -74,7 +79,7 @@ group.initial.rebalance.delay.ms=0
 initial.broker.registration.timeout.ms=240000
 TXT
     [ -z "${SECURITY:-}" ] || secured "$1"
-    tr ' ' '\n' <<<"${SET:-}"
+    tr ' ' '\n' <<<"${SET:-}" | sed "s/@NODE_ID@/$1/g"
 }
 
 # As in a secured Kuorum, clients log in with a password and nodes with their certificates.
@@ -124,10 +129,11 @@ start() {
     if is_broker "$1"; then heap=1g; fi
     # The flags of Kafka's own start scripts, but for the controllers' smaller heap. Compiler threads
     # must not end, because their CPU time is read from /proc.
-    local detach=(setsid)
+    local detach=(setsid) enter=()
     [ -z "${KEEP_SESSION:-}" ] || detach=()
-    "${detach[@]}" "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
-        -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent \
+    [ -z "${HOSTS:-}" ] || enter=(ip netns exec "$(host "$1" | cut -d= -f2)")
+    "${detach[@]}" "${enter[@]}" "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC \
+        -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent \
         -XX:MaxInlineLevel=15 -XX:-UseDynamicNumberOfCompilerThreads -Djava.awt.headless=true \
         kafka.Kafka "$home/server.properties" >>"$home/log" 2>&1 </dev/null &
     echo $! >"$home/pid"
@@ -192,7 +198,7 @@ up() {
     mkdir -p "$dir"
     touch "$dir/kafka-peer"
     trap 'wait; clean' EXIT
-    [ -f "$KAFKA_LIB/kafka_2.13-$VERSION.jar" ] || fetch
+    fetch
     cat >"$dir/log4j2.xml" <<'XML'
 <Configuration>
 <Appenders><Console name="out"><PatternLayout pattern="[%d] %p %m (%c)%n"/></Console></Appenders>
@@ -225,6 +231,7 @@ case $1 in
         [[ $port =~ ^[1-9][0-9]*$ ]] || usage
         case $1 in single) NODES=(1) ;; combined) NODES=(1 2 3) ;; esac
         up ;;
+    fetch) fetch ;;
     pids) for node in "${NODES[@]}"; do running "$node" || true; done ;;
     kill) [[ ${3:-} =~ ^[1-3]$ ]] || usage; end "$3" ;;
     empty) [[ ${4:-} =~ ^[1-3]$ ]] || usage; port=$3; empty "$4" ;;

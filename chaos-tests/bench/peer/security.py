@@ -20,9 +20,9 @@ class Credentials:
         self.admin: dict[str, str] = {}
         self.user: dict[str, str] = {}
 
-    def create(self) -> dict[str, str]:
+    def create(self, addresses: list[str]) -> dict[str, str]:
         """Writes the files that the nodes are formatted with. Returns the user's settings."""
-        nodes = ",".join(f"node-{n}=127.0.0.1" for n in (1, 2, 3))
+        nodes = ",".join(f"node-{n}={address}" for n, address in enumerate(addresses, 1))
         init = [self.programs / "kuorum", "security", "init"]
         output(*init, "--dir", self.directory, "--nodes", nodes)
         password = secrets.token_hex()
