@@ -4,6 +4,7 @@
 # BENCH_PEER names a program that starts another cluster to compare with.
 # PEER=kafka makes that Apache Kafka, and adds the part `mirror`.
 # peer/comparison.py gets our arguments. Without PEER it runs only the cells whose limits it can check.
+# The part `distance` needs root, so it runs only if PARTS names it. It gets our arguments too.
 # The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -15,7 +16,7 @@ esac
 known=(criterion cluster partitions metadata node dev balancer compaction interference scrub search
     archive groups queues transactions security client page peer)
 PARTS=${PARTS:-${known[*]} ${PEER:+mirror}}
-known+=(mirror)
+known+=(mirror distance)
 read -ra parts <<<"${PARTS//,/ }"
 for part in "${parts[@]:-}"; do
     [[ " ${known[*]} " = *" $part "* ]] || { echo "bench: '$part' is none of: ${known[*]}" >&2; exit 2; }
@@ -30,7 +31,7 @@ if ! has_librdkafka && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     apt-get update -qq && apt-get install -y -qq librdkafka-dev >/dev/null
 fi
 
-run() { # part [arguments of comparison.py]
+run() { # part [arguments of comparison.py or distance.py]
     local part=$1
     shift
     case $part in
@@ -53,6 +54,7 @@ run() { # part [arguments of comparison.py]
             [ -n "${PEER:-}${BEFORE:-}" ] || set -- --cells own-targets --seconds 10 "$@"
             [ -n "${PEER:-}" ] || set -- --clusters kuorum --cells targets --durability flushed "$@"
             $scripts/comparison.py ${BEFORE:+--before "$BEFORE"} "$@" ;;
+        distance) $scripts/distance.py ${PEER:+--kafka} ${BEFORE:+--before "$BEFORE"} "$@" ;;
         mirror) $scripts/mirroring.py ;;
         *) CLUSTER_DIR="$work/$part" "$BIN_DIR/bench" "$part" ;;
     esac

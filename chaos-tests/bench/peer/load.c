@@ -2,6 +2,7 @@
  *
  *   load VERB BOOTSTRAP TOPIC PARTITIONS [option]…      -X key=value sets a key of the client
  *     create  [-C key=value]…                           three replicas; returns when all are led
+ *             [-R REPLICAS]                             so many, with partition i led by broker i % 3 + 1
  *     delete
  *     leader                                            prints the id of partition 0's leader
  *     replicas                                          a line for each partition
@@ -12,11 +13,17 @@
  *             [-q RECORDS]                              in flight at most; ends on time even if behind
  *             [-e]                                      prints the slowest write of each second
  *             [-l]                                      prints each write's latency
+ *             [-m]                                      marks each record with the time it was due
  *     commit  -s BYTES -d SECONDS -n RECORDS -t COUNT   so many producers commit transactions
  *             [-b]                                      the same batches without transactions
+ *             [-a]                                      each writes to all partitions
+ *             [-i SECONDS]                              idles once to twice so long before each
+ *     offsets -d SECONDS                                commits a group's offset, again and again
  *     read    -d SECONDS                                the whole topic, again and again
  *     await   -n RECORDS                                returns when the topic holds so many
  *     follow  -d SECONDS                                reads new records, and times their age
+ *             [-m]                                      by the marks of `stream -m`, which are finer
+ *             [-f BROKER]                               counts only those that this broker served
  *     produce -s BYTES -n RECORDS                       as `bench client produce`, with its output
  *     consume -s BYTES -n RECORDS                       as `bench client consume`, with its output
  *
@@ -47,9 +54,9 @@ static struct {
     const char *topic, *principal;
     char *configs[CONFIGS_MAX];
     int partitions, producers, config_count, prints_progress, prints_slowest, waits;
-    int prints_latencies, batches_only;
+    int prints_latencies, batches_only, replicas, marks, all_partitions, from_broker;
     long size, records, keys, in_flight;
-    double seconds, rate, gap_ms;
+    double seconds, rate, gap_ms, idle_s;
 } asked;
 
 static struct {
@@ -141,9 +148,15 @@ static void await_answer(rd_kafka_queue_t *queue, results_of *results) {
 
 static void create(void) {
     rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
-    rd_kafka_NewTopic_t *new =
-        rd_kafka_NewTopic_new(asked.topic, asked.partitions, 3, why, sizeof why);
+    rd_kafka_NewTopic_t *new = rd_kafka_NewTopic_new(asked.topic, asked.partitions,
+                                                     asked.replicas ? -1 : 3, why, sizeof why);
     if (!new) die(asked.topic, why);
+    if (asked.replicas < 0 || asked.replicas > 3) die("-R", "one to three replicas");
+    for (int i = 0; asked.replicas && i < asked.partitions; i++) {
+        int32_t brokers[] = {i % 3 + 1, (i + 1) % 3 + 1, (i + 2) % 3 + 1};
+        if (rd_kafka_NewTopic_set_replica_assignment(new, i, brokers, asked.replicas, why, sizeof why))
+            die(asked.topic, why);
+    }
     for (int i = 0; i < asked.config_count; i++)
         rd_kafka_NewTopic_set_config(new, asked.configs[i], split(asked.configs[i]));
     rd_kafka_CreateTopics(client, &new, 1, NULL, queue);
@@ -325,7 +338,9 @@ static void stream(void) {
         double early = due(sent) - now();
         /* Waking for each of 70,000 records a second would take much of a core. */
         if (early > 0) usleep(asked.rate > 2000 ? 1000 : early * 1e6);
-        send_record(RD_KAFKA_PARTITION_UA, pool + sent * asked.size % POOL_BYTES, sent);
+        char *payload = pool + sent * asked.size % POOL_BYTES;
+        if (asked.marks) memcpy(payload, &(double){due(sent)}, sizeof(double));
+        send_record(RD_KAFKA_PARTITION_UA, payload, sent);
     }
     await_acks(sent);
     /* A late acknowledgement must not print its gap into this line. */
@@ -350,10 +365,14 @@ static void require_delivery(rd_kafka_t *from, const rd_kafka_message_t *message
 
 /* Returns how long the commit took, which includes sending the records. */
 static double transact(rd_kafka_t *producer, rd_kafka_topic_t *to, int partition, char *payload) {
+    /* A fixed pause could meet the expiry of the followers' fetches every time. */
+    if (asked.idle_s) usleep(asked.idle_s * (1 + drand48()) * 1e6);
     if (!asked.batches_only) check_error("begin", rd_kafka_begin_transaction(producer));
-    for (long i = 0; i < asked.records; i++)
+    for (long i = 0; i < asked.records; i++) {
+        if (asked.all_partitions) partition = i % asked.partitions;
         if (rd_kafka_produce(to, partition, 0, payload, asked.size, NULL, 0, NULL))
             check("produce", rd_kafka_last_error());
+    }
     double began = now();
     if (asked.batches_only) check("flush", rd_kafka_flush(producer, PATIENCE_S * 1000));
     else check_error("commit", rd_kafka_commit_transaction(producer, -1));
@@ -369,7 +388,8 @@ static void *run_producer(void *producer) {
     if (!asked.batches_only)
         check_error("init", rd_kafka_init_transactions(producer, PATIENCE_S * 1000));
     /* A partition's first transaction creates files, so it is not timed. */
-    for (int i = 0; i < asked.partitions; i++) transact(producer, to, i, payload);
+    for (int i = 0; i < (asked.all_partitions ? 1 : asked.partitions); i++)
+        transact(producer, to, i, payload);
     if (pthread_barrier_wait(&all_producers) == PTHREAD_BARRIER_SERIAL_THREAD) start_clock();
     pthread_barrier_wait(&all_producers);
     while (now() < seen.start + asked.seconds) {
@@ -402,6 +422,26 @@ static void commit(void) {
         if (pthread_create(&threads[i], NULL, run_producer, producer)) die("producer", "no thread");
     }
     for (int i = 0; i < asked.producers; i++) pthread_join(threads[i], NULL);
+    print_totals();
+    print_latencies();
+    puts("}");
+}
+
+/* In the result, `records` counts commits. */
+static void commit_offsets(void) {
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    rd_kafka_topic_partition_t *position = rd_kafka_topic_partition_list_add(list, asked.topic, 0);
+    position->offset = 0;
+    /* The first commit may have to wait until the cluster has created its offsets topic. */
+    double end = now() + PATIENCE_S;
+    for (rd_kafka_resp_err_t error; (error = rd_kafka_commit(client, list, 0)); usleep(100000))
+        if (now() > end) check("first commit", error);
+    for (start_clock(); now() < seen.start + asked.seconds; seen.records++) {
+        double began = now();
+        position->offset++;
+        check("commit", rd_kafka_commit(client, list, 0));
+        count_latency(now() - began);
+    }
     print_totals();
     print_latencies();
     puts("}");
@@ -442,8 +482,17 @@ static void read_all(void) {
 }
 
 static void followed(rd_kafka_message_t *message, void *opaque) {
+    check("read", message->err);
+    if (asked.from_broker && rd_kafka_message_broker_id(message) != asked.from_broker) return;
     consumed(message, opaque);
-    count_latency(seconds_of(CLOCK_REALTIME) - rd_kafka_message_timestamp(message, NULL) / 1e3);
+    double age = seconds_of(CLOCK_REALTIME) - rd_kafka_message_timestamp(message, NULL) / 1e3;
+    if (asked.marks) {
+        double due_at;
+        if (message->len < sizeof due_at) die("-m", "a record has no mark");
+        memcpy(&due_at, message->payload, sizeof due_at);
+        age = now() - due_at;
+    }
+    count_latency(age);
 }
 
 static void follow(void) {
@@ -540,18 +589,23 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     asked.topic = argv[3];
     asked.partitions = atoi(argv[4]);
     optind = 5;
-    for (int option; (option = getopt(argc, argv, "bpelws:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "abpelmws:n:d:f:r:g:i:k:q:t:u:R:X:C:")) != -1;) {
         switch (option) {
+        case 'a': asked.all_partitions = 1; break;
         case 'b': asked.batches_only = 1; break;
         case 'p': asked.prints_progress = 1; break;
         case 'e': asked.prints_slowest = 1; break;
         case 'l': asked.prints_latencies = 1; break;
+        case 'm': asked.marks = 1; break;
         case 'w': asked.waits = 1; break;
         case 's': asked.size = atol(optarg); break;
         case 'n': asked.records = atol(optarg); break;
         case 'd': asked.seconds = atof(optarg); break;
         case 'r': asked.rate = atof(optarg); break;
         case 'g': asked.gap_ms = atof(optarg); break;
+        case 'f': asked.from_broker = atoi(optarg); break;
+        case 'i': asked.idle_s = atof(optarg); break;
+        case 'R': asked.replicas = atoi(optarg); break;
         case 'k': asked.keys = atol(optarg); break;
         case 'q': asked.in_flight = atol(optarg); break;
         case 't': asked.producers = atoi(optarg); break;
@@ -564,6 +618,7 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
         default: exit(2);
         }
     }
+    if (asked.marks && asked.rate && asked.size < (long)sizeof(double)) die("-m", "-s is too small");
     return conf;
 }
 
@@ -580,7 +635,9 @@ int main(int argc, char **argv) {
     rd_kafka_conf_t *conf = parse(argc, argv);
     const char *verb = argv[1];
     int produces = !strcmp(verb, "produce"), consumes = !strcmp(verb, "consume");
-    int reads = consumes || !strcmp(verb, "read") || !strcmp(verb, "follow");
+    int commits_offsets = !strcmp(verb, "offsets");
+    int reads = consumes || commits_offsets || !strcmp(verb, "read") || !strcmp(verb, "follow");
+    if (commits_offsets) set(conf, "group.id", asked.topic);
     if (!reads) rd_kafka_conf_set_dr_msg_cb(conf, produces ? require_delivery : delivered);
     if (consumes) avoid_fetch_backoff(conf);
     client = rd_kafka_new(reads ? RD_KAFKA_CONSUMER : RD_KAFKA_PRODUCER, conf, why, sizeof why);
@@ -601,6 +658,7 @@ int main(int argc, char **argv) {
     else if (!strcmp(verb, "commit")) commit();
     else if (!strcmp(verb, "burst")) burst();
     else if (!strcmp(verb, "stream")) stream();
+    else if (commits_offsets) commit_offsets();
     else if (produces) produce();
     else if (consumes) consume();
     else die(verb, "no such verb");

@@ -54,13 +54,14 @@ class Topic:
 
     numbers = itertools.count()
 
-    def __init__(self, cluster, partitions, durability, configs=None):
+    def __init__(self, cluster, partitions, durability, configs=None, options=()):
         self.cluster, self.partitions = cluster, partitions
         # A cluster may outlive this run.
         self.name = f"{TOPIC_PREFIX}{os.getpid()}x{next(self.numbers)}"
         configs = {"min.insync.replicas": 2} | cluster.durabilities[durability] | (configs or {})
         # A peer that creates topics on demand would otherwise do so first.
-        output(*self.command("create", {"allow.auto.create.topics": "false"}, *flags("-C", configs)))
+        output(*self.command("create", {"allow.auto.create.topics": "false"}, *options,
+                             *flags("-C", configs)))
 
     def __enter__(self):
         return self
