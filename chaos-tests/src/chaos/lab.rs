@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::{BrokerState, CreateTopic, Partition};
 
 use super::faults::Faults;
-use super::network::{FIRST_SITE, Network, SECOND_SITE};
+use super::network::{DelayedLinks, FIRST_SITE, Network, SECOND_SITE};
 use super::watch::{self, Watching};
 use crate::admin::Admin;
 use crate::brokers::Brokers;
@@ -218,6 +218,19 @@ impl Lab {
         })?;
         lock(&self.processes).push(broker);
         self.whole().await
+    }
+
+    /// Puts this round trip between the nodes. See [`Network::delay`].
+    ///
+    /// # Errors
+    /// When nodes are not hosts, or their packets cannot be delayed.
+    pub fn delay_links(&self, round_trip: Duration) -> Result<DelayedLinks> {
+        let links = self
+            .faults
+            .hosts()?
+            .delay(round_trip, &self.options.folder)?;
+        self.step(format!("A round trip between nodes takes {round_trip:?}"));
+        Ok(links)
     }
 
     /// The cluster under test.

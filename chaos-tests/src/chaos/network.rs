@@ -4,10 +4,13 @@
 //! A link is cut by giving it an unused hardware address, which drops packets silently in one
 //! direction and needs only `ip`.
 
+use std::io::{BufRead, BufReader};
 use std::ops::RangeInclusive;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 const BRIDGE: &str = "kuorum-chaos";
 const NOBODY: &str = "02:00:00:00:00:99";
@@ -20,6 +23,27 @@ pub const CLIENTS_HOST: i32 = 254;
 pub const FIRST_SITE: RangeInclusive<i32> = 1..=4;
 /// The nodes of a second cluster, which exist only if a scenario adds them.
 pub const SECOND_SITE: RangeInclusive<i32> = 5..=7;
+
+/// Contains every node's address, but not that of the clients.
+const NODES: &str = "10.77.0.0/28";
+const DELAY_DEVICE: &str = "delay0";
+/// In C, because attaching to a TUN device would need `unsafe`. The benchmarks use it too.
+const DELAY_SOURCE: &str = include_str!("../../bench/peer/delay.c");
+
+/// The programs that delay packets. Once this is dropped, the nodes no longer reach each other.
+#[derive(Debug)]
+#[must_use]
+pub struct DelayedLinks(Vec<Child>);
+
+impl Drop for DelayedLinks {
+    fn drop(&mut self) {
+        for program in &mut self.0 {
+            // It may have ended already.
+            drop(program.kill());
+            drop(program.wait());
+        }
+    }
+}
 
 /// The hosts, numbered from 1.
 #[derive(Debug)]
@@ -92,6 +116,49 @@ impl Network {
         ip(&format!("-n {name} neigh del {address} dev eth0"))
     }
 
+    /// Gives the links within the first site this round trip, and leaves those to the clients as
+    /// they are. Packets leave through `eth0` after their delay, so cuts and limits still apply.
+    ///
+    /// # Errors
+    /// If gcc cannot build the program in `directory`, or there is no usable `/dev/net/tun`.
+    pub fn delay(&self, round_trip: Duration, directory: &Path) -> Result<DelayedLinks> {
+        let program = build_delay_program(directory)?;
+        let mut links = DelayedLinks(Vec::new());
+        for id in FIRST_SITE {
+            let (name, address) = (self.namespace(id), address(id));
+            ip(&format!("-n {name} tuntap add {DELAY_DEVICE} mode tun"))
+                .context("delayed links need /dev/net/tun")?;
+            ip(&format!(
+                "-n {name} link set {DELAY_DEVICE} txqueuelen 10000 up"
+            ))?;
+            // A delayed packet returns with the host's own source address, and must still be
+            // forwarded.
+            ip(&format!(
+                "netns exec {name} sysctl -w net.ipv4.ip_forward=1 \
+                 net.ipv4.conf.{DELAY_DEVICE}.accept_local=1 \
+                 net.ipv4.conf.{DELAY_DEVICE}.rp_filter=0 \
+                 net.ipv4.conf.eth0.rp_filter=0 net.ipv4.conf.all.rp_filter=0"
+            ))?;
+            let mut child = Command::new("ip")
+                .args(["netns", "exec", &name])
+                .arg(&program)
+                .args([DELAY_DEVICE, &(round_trip / 2).as_micros().to_string()])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()?;
+            let output = child.stdout.take().context("no pipe")?;
+            links.0.push(child);
+            let is_ready = BufReader::new(output).read_line(&mut String::new())? > 0;
+            ensure!(is_ready, "the packets of host {id} cannot be delayed");
+            ip(&format!(
+                "-n {name} route add {NODES} dev {DELAY_DEVICE} src {address} table 1"
+            ))?;
+            // Only packets that the host itself sends, so that none is delayed twice.
+            ip(&format!("-n {name} rule add iif lo lookup 1"))?;
+        }
+        Ok(links)
+    }
+
     /// Limits the rate at which `host` sends from `port`. About one second of excess traffic is
     /// queued. Needs the `tc` program.
     ///
@@ -151,6 +218,18 @@ impl Drop for Network {
         }
         drop(ip(&format!("link del {BRIDGE}")));
     }
+}
+
+fn build_delay_program(directory: &Path) -> Result<PathBuf> {
+    let (source, program) = (directory.join("delay.c"), directory.join("delay"));
+    std::fs::write(&source, DELAY_SOURCE)?;
+    let status = Command::new("gcc")
+        .args(["-O2", "-o"])
+        .args([&program, &source])
+        .status()
+        .context("delayed links need gcc")?;
+    ensure!(status.success(), "gcc cannot build {}", source.display());
+    Ok(program)
 }
 
 fn address(id: i32) -> String {

@@ -175,6 +175,7 @@ mod without {
 pub(super) fn one_alone(
     scenario: &'static Scenario,
     options: &Options,
+    round_trip: Duration,
     file: &Path,
 ) -> Result<Line> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -183,7 +184,7 @@ pub(super) fn one_alone(
         .build()?;
     let line = runtime.block_on(async {
         tokio::select! {
-            done = one(scenario, options, file) => done,
+            done = one(scenario, options, round_trip, file) => done,
             // Dropping what is under way ends its processes.
             _ = tokio::signal::ctrl_c() => bail!("interrupted"),
         }
@@ -279,7 +280,7 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
                 true => arguments.report.clone(),
                 false => folder.join(format!("{}.html", scenario.name)),
             };
-            let line = one_alone(scenario, &options, &file)?;
+            let line = one_alone(scenario, &options, Duration::ZERO, &file)?;
             failed |= !line.passed;
             lines.push(line);
         }
@@ -333,7 +334,12 @@ fn not_run(scenario: &Scenario, reason: &str) -> Line {
 }
 
 /// Runs one scenario, writes its report, and says how it went.
-async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Result<Line> {
+async fn one(
+    scenario: &'static Scenario,
+    options: &Options,
+    round_trip: Duration,
+    file: &Path,
+) -> Result<Line> {
     let is_soak = scenario.name == SOAK.name;
     let not_installed = missing_client(scenario).await;
     let missing = if scenario.needs.hosts && !options.hosts {
@@ -357,6 +363,10 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
     {
         return Ok(not_run(scenario, &error.to_string()));
     }
+    let _delayed_links = match round_trip.is_zero() {
+        true => None,
+        false => Some(lab.delay_links(round_trip)?),
+    };
     let story = async {
         (scenario.run)(&lab).await?;
         lab.finish().await
@@ -404,6 +414,9 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
         };
         if is_soak && !scenario.needs.chaos_build {
             target.push_str(" ARGS=--no-power-cuts");
+        }
+        if !round_trip.is_zero() {
+            target = format!("{target} RTT_MS={}", round_trip.as_millis());
         }
         if !lab.faults.is_chaos_build() {
             target = format!("{target} FROM={}", options.binaries.display());

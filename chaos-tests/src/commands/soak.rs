@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Runs the cluster with TLS, logins and ACLs.
     #[arg(long, env = "SECURE", value_parser = FalseyValueParser::new())]
     secure: bool,
+    /// The round trip between the nodes, in milliseconds. Clients have no delay.
+    #[arg(long, env = "RTT_MS", default_value_t = 0)]
+    rtt_ms: u16,
     /// Leaves out the simulated power cuts, the only fault that needs the chaos build.
     #[arg(long)]
     no_power_cuts: bool,
@@ -43,9 +46,14 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     sandbox::enter()?;
     let (minutes, seed, secure) = (arguments.minutes, arguments.seed, arguments.secure);
-    // The name of the run's folder includes the seed and the security mode, so that different runs
-    // on one machine do not collide.
-    let name = format!("soak-{seed}{}", if secure { "-secure" } else { "" });
+    let round_trip = Duration::from_millis(arguments.rtt_ms.into());
+    // The name of the run's folder includes the seed, the security mode and the round trip, so that
+    // different runs on one machine do not collide.
+    let security = if secure { "-secure" } else { "" };
+    let name = match arguments.rtt_ms {
+        0 => format!("soak-{seed}{security}"),
+        ms => format!("soak-{seed}{security}-{ms}ms"),
+    };
     let options = Options {
         folder: arguments.folder.join(&name),
         port_base: PORT_BASE,
@@ -64,6 +72,6 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         true => &SOAK_WITHOUT_POWER_CUTS,
         false => &SOAK,
     };
-    let passed = one_alone(scenario, &options, &report)?.passed;
+    let passed = one_alone(scenario, &options, round_trip, &report)?.passed;
     Ok(ExitCode::from(u8::from(!passed)))
 }
