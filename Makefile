@@ -309,7 +309,7 @@ chaos-mutations: suite-build ## every scenario with each rule it guards removed 
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
 .PHONY: soak soak-smoke
-soak: suite-build ## applications on stock clients under seeded faults and routine operations: MINUTES=10, SEED=1, SECURE=1
+soak: suite-build ## applications on stock clients under seeded faults and routine operations: MINUTES=10, SEED=1, SECURE=1, RTT_MS=20 between the nodes
 	chaos-tests/conformance/install.sh soak
 	$(WITH_PROGRAMS) $(SUITE_DIR)/harness soak $(ARGS)
 
@@ -384,7 +384,7 @@ advisories: ## known vulnerabilities of the crates and of the linked OpenSSL; ne
 
 ##@ Benchmarks, which fail on a regression
 
-bench: build ## most benchmarks; fails if a figure has regressed: PARTS=cluster,interference,… (chaos-tests/bench/peer/README.md); BEFORE=directory of older programs; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
+bench: build ## most benchmarks; fails if a figure has regressed: PARTS=cluster,interference,… (chaos-tests/bench/peer/README.md); PARTS=distance: with delays between the nodes, as root; BEFORE=directory of older programs; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
 	PARTS="$(PARTS)" PEER="$(PEER)" BEFORE="$(BEFORE)" chaos-tests/bench/run.sh $(ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
