@@ -170,8 +170,8 @@ pub struct Follower {
     phase: Phase,
     history: History,
     generation: u64,
-    /// The generation in which the last fetch succeeded, or `None` after a failure. The follower
-    /// may stream only in that generation.
+    /// The generation of the last successful fetch, or `None` after a failure. Streaming is allowed
+    /// only while this equals `generation`.
     fetched_in: Option<u64>,
     not_before: Monotonic,
 }

@@ -98,9 +98,10 @@ impl FollowerProgress {
         if fetch.broker_epoch > self.broker_epoch {
             self.restart(fetch.broker_epoch);
         }
-        // A log only grows while it is streamed. So a report with a lower offset belongs to an
-        // ended stream, and was overtaken by a fetch on another connection.
-        if fetch.cursor.is_some() && Some(from) < self.log_end {
+        // Reports and fetches use different connections, so an old report can arrive after a newer
+        // fetch. Such a report comes from before a restart, or would lower the progress.
+        let is_old = fetch.broker_epoch < self.broker_epoch || Some(from) < self.log_end;
+        if fetch.cursor.is_some() && is_old {
             return;
         }
         let caught_up = self.caught_up_at(now, from, leader_end);
@@ -224,13 +225,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fetch_lowers_the_progress() {
+    fn a_report_that_a_fetch_has_overtaken_is_ignored() {
         let mut progress = FollowerProgress::not_fetched_yet(None);
         progress.on_fetch(at(1), &fetch(7, 10, 10));
         progress.on_fetch(at(2), &report(8, 10, 10));
         assert_eq!(progress.log_end(), Some(Offset(10)));
         progress.on_fetch(at(3), &fetch(7, 8, 10));
         assert_eq!(progress.log_end(), Some(Offset(8)));
+        progress.on_fetch(at(4), &fetch(9, 5, 10));
+        progress.on_fetch(at(5), &report(10, 10, 10));
+        assert_eq!(progress.log_end(), Some(Offset(5)), "it has restarted");
     }
 
     /// Checks whether a follower counts as caught up. Each row holds a name, the follower's fetches

@@ -26,8 +26,8 @@ pub fn window_bytes(
     wanted.min(response_max_bytes.saturating_mul(2)).max(1)
 }
 
-/// Identifies one stream of a partition. The follower starts each stream with a new id, and ignores
-/// the frames of earlier streams.
+/// Identifies a partition's stream. The id changes with the leader epoch, and whenever the follower
+/// truncates its log or rejects a frame. The follower ignores frames with another id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamId {
     pub leader_epoch: LeaderEpoch,
@@ -59,8 +59,8 @@ pub enum Reported {
 
 /// The streams of one connection, by partition `K`, and the bytes that they have in flight.
 ///
-/// A partition with nothing in flight may always be sent one response, as it would be without
-/// streaming. So a partition on a stalled disk cannot block the others by filling the window.
+/// Even if the window is full, a partition whose frames have all been reported may be sent one
+/// more, as it would without streaming. So a partition on a stalled disk cannot block the others.
 #[derive(Debug)]
 pub struct Window<K> {
     limit: usize,
@@ -76,6 +76,8 @@ struct Stream {
     is_pipelined: bool,
     /// The end offset and size of each frame that the follower has not reported as stored.
     unreported: VecDeque<(Offset, usize)>,
+    /// Whether a frame, even one without records, has been sent since the last report.
+    awaits_report: bool,
 }
 
 impl<K: Ord> Window<K> {
@@ -108,11 +110,12 @@ impl<K: Ord> Window<K> {
                 cursor: Some(report.stored_end),
                 is_pipelined: report.is_pipelined,
                 unreported: VecDeque::new(),
+                awaits_report: false,
             };
             self.streams.insert(partition, stream);
             return Reported::Started;
         };
-        stream.is_pipelined = report.is_pipelined;
+        (stream.is_pipelined, stream.awaits_report) = (report.is_pipelined, false);
         let is_stored = |(end, _): &mut (Offset, usize)| *end <= report.stored_end;
         while let Some((_, bytes)) = stream.unreported.pop_front_if(is_stored) {
             self.in_flight -= bytes;
@@ -129,14 +132,17 @@ impl<K: Ord> Window<K> {
         let stream = self.streams.get(partition)?;
         let has_room = stream.is_pipelined && self.in_flight < self.limit;
         let cursor = stream.cursor?;
-        (stream.unreported.is_empty() || has_room).then_some((stream.id, cursor))
+        let is_reported = stream.unreported.is_empty() && !stream.awaits_report;
+        (is_reported || has_room).then_some((stream.id, cursor))
     }
 
     /// Moves the partition's cursor to `end`, after a frame with `bytes` of its records.
     pub fn on_sent(&mut self, partition: &K, end: Offset, bytes: usize) {
-        if let Some(stream) = self.streams.get_mut(partition)
-            && bytes > 0
-        {
+        let Some(stream) = self.streams.get_mut(partition) else {
+            return;
+        };
+        stream.awaits_report = true;
+        if bytes > 0 {
             stream.cursor = Some(end);
             stream.unreported.push_back((end, bytes));
             self.in_flight += bytes;
@@ -215,6 +221,7 @@ mod tests {
             ("half a frame is stored", &[Sent('a', 12), Stored('a', 1, 6)], [None, Some(0)], 120),
             ("a late report", &[Sent('a', 4), Stored('a', 1, 4), Stored('a', 1, 0)], [Some(4), Some(0)], 0),
             ("throttled", &[Throttled('a', 1, 0), Sent('a', 1)], [None, Some(0)], 10),
+            ("throttled, and sent no records", &[Throttled('a', 1, 0), Sent('a', 0)], [None, Some(0)], 0),
             ("throttled and reported", &[Sent('a', 1), Throttled('a', 1, 1)], [Some(1), Some(0)], 0),
             ("a new stream", &[Sent('a', 12), Stored('a', 2, 3)], [Some(3), Some(0)], 0),
             ("an ended stream", &[Sent('a', 12), End('a'), Stored('a', 1, 12)], [None, Some(0)], 0),

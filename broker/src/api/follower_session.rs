@@ -32,7 +32,7 @@ pub struct FollowerSessions(RwLock<HashMap<FetcherId, Mutex<Newest>>>);
 struct Newest {
     session: Option<Arc<FollowerSession>>,
     request: Option<CancellationToken>,
-    /// The stream's connection owns it.
+    /// Weak, so that the stream is dropped when its connection closes.
     stream: Weak<FollowerStream>,
 }
 

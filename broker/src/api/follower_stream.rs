@@ -4,8 +4,8 @@
 //! whose stored end has changed. The leader sends *frames*: Fetch responses that continue each
 //! partition at its cursor. [`Window`] decides which partitions may be sent.
 //!
-//! Invariant: a partition with unsent records is either due or blocked, and each report makes the
-//! blocked partitions due again if the window has room for them.
+//! Invariant: a partition with unsent records is either queued for reading or listed in `blocked`.
+//! Each report requeues the blocked partitions that may be sent again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use kuorum_protocol::Offset;
 use kuorum_replication::stream::{Report, Reported, Window};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::api::fetch_session::{FetchPartitions, Limits, PartitionKey, PendingFetch, Wanted};
 use crate::replicas::parked_fetch::ParkedFetch;
@@ -24,6 +24,13 @@ use crate::replicas::parked_fetch::ParkedFetch;
 /// The least time between two frames while the first is unreported. Without it, a busy leader would
 /// send a frame for every append. The journal spaces its commits by the same time.
 const MIN_SPACING: Duration = Duration::from_millis(1);
+
+/// A follower reports at least once per fetch wait. If a report is this much later, the leader sends
+/// nothing until it arrives, so that frames do not pile up before a paused follower or a slow link.
+const REPORT_GRACE: Duration = Duration::from_secs(1);
+
+/// How long the leader then waits for the report before it closes the connection.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The streams of one connection.
 #[derive(Debug)]
@@ -34,6 +41,8 @@ pub struct FollowerStream {
     pub parked: Arc<ParkedFetch>,
     /// Notified when a report leaves nothing in flight.
     drained: Notify,
+    /// Notified by each report.
+    reported: Notify,
     state: Mutex<State>,
 }
 
@@ -49,16 +58,21 @@ struct State {
     notes: BTreeMap<usize, (PendingFetch, ReadOutcome)>,
     limits: Limits,
     last_report: Instant,
+    /// The time on the follower's clock at which it sent the last report, in microseconds.
+    report_time_us: i64,
     last_frame: Instant,
 }
 
 impl FollowerStream {
     pub fn new(connection: u64, limits: Limits) -> Self {
         let partitions = FetchPartitions::default();
+        // In the metrics, a stream counts as a waiting fetch between its frames too.
+        partitions.parked.request_began();
         Self {
             connection,
             parked: Arc::clone(&partitions.parked),
             drained: Notify::new(),
+            reported: Notify::new(),
             state: Mutex::new(State {
                 partitions,
                 window: Window::new(0),
@@ -66,6 +80,7 @@ impl FollowerStream {
                 notes: BTreeMap::new(),
                 limits,
                 last_report: Instant::now(),
+                report_time_us: 0,
                 last_frame: Instant::now(),
             }),
         }
@@ -76,21 +91,40 @@ impl FollowerStream {
         self.state.lock().limits
     }
 
-    /// Returns the time since the last report.
-    pub fn silence(&self) -> Duration {
-        self.state.lock().last_report.elapsed()
+    /// Waits for a report if one is overdue. Returns `false` after [`REPORT_TIMEOUT`].
+    pub async fn await_overdue_report(&self) -> bool {
+        let reported = self.reported.notified();
+        let is_overdue = {
+            let state = self.state.lock();
+            state.last_report.elapsed() > state.limits.max_wait + REPORT_GRACE
+        };
+        if !is_overdue {
+            return true;
+        }
+        self.parked.request_ended();
+        let has_reported = timeout(REPORT_TIMEOUT, reported).await.is_ok();
+        self.parked.request_began();
+        has_reported
+    }
+
+    /// Returns the `stream_time_us` of a frame that is sent now.
+    pub fn frame_time_us(&self) -> i64 {
+        let state = self.state.lock();
+        let since_report = state.last_report.elapsed().as_micros() as i64;
+        state.report_time_us.saturating_add(since_report)
     }
 
     /// Applies one request, and returns the reports that may count as progress, each with its
     /// partition's position. Returns `None` if the connection has too many partitions.
     pub fn on_reports(
         &self,
-        (limits, window_bytes): (Limits, usize),
+        (limits, window_bytes, time_us): (Limits, usize, i64),
         forgotten: &[PartitionKey],
         reports: impl Iterator<Item = (Wanted, Report)>,
     ) -> Option<Vec<(usize, Wanted)>> {
         let state = &mut *self.state.lock();
         (state.limits, state.last_report) = (limits, Instant::now());
+        state.report_time_us = time_us;
         state.window.set_limit(window_bytes);
         for key in forgotten {
             if let Some(position) = state.partitions.position(key) {
@@ -116,7 +150,8 @@ impl FollowerStream {
                         wanted.high_watermark = known.high_watermark;
                         known.clone_from(&wanted);
                     }
-                    // A follower outside the ISR needs a frame in answer, so that it reports again.
+                    // Read the partition again for the next frame. A follower outside the ISR then
+                    // gets an entry and reports again, and only a report can make it join.
                     self.parked.mark(position);
                     cursor
                 }
@@ -128,6 +163,7 @@ impl FollowerStream {
         for position in state.blocked.extract_if(.., has_room) {
             self.parked.wake(position);
         }
+        self.reported.notify_waiters();
         if state.window.in_flight() == 0 {
             self.drained.notify_waiters();
         }
@@ -145,7 +181,8 @@ impl FollowerStream {
         if in_flight == 0 {
             return;
         }
-        // Start the short timer only after a change, so that a lone write costs no timer.
+        // Wait for a change before starting the short timer. A single write is usually reported
+        // first, and then needs no timer.
         let spaced = async {
             if timeout_at(deadline, self.parked.woken()).await.is_ok() && Instant::now() < until {
                 tokio::time::sleep_until(until).await;
@@ -229,7 +266,8 @@ impl State {
                 self.partitions.parked.wake(position);
             }
         } else if has_more {
-            // Records were withheld, and reading again at once could loop without progress.
+            // A throttle, a full disk or the frame's size limit kept the records out. Wait for a
+            // report, because reading again at once could spin.
             self.blocked.insert(position);
         }
     }

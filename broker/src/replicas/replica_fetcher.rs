@@ -382,8 +382,8 @@ impl LeaderFetcher {
             let asked = RequestedPartition {
                 hosted: Arc::clone(hosted),
                 step,
-                // A stream starts only after a response, and the leader answers for an idle
-                // partition only if the follower lacks its high watermark.
+                // Hide the known high watermark, so that the leader responds even for an idle
+                // partition. The partition can move to the stream only after a response.
                 high_watermark: high_watermark.filter(|_| !wants_stream),
                 is_pipelined: false,
             };
@@ -488,7 +488,7 @@ impl LeaderFetcher {
                 self.restart_session();
             }
             Ok(LeaderResponse::Fetched(response)) => {
-                self.measure(&response, took);
+                self.measure(records_in(&response), took);
                 self.responded(lane);
                 if response.can_stream
                     && self.stream.is_none()
@@ -508,9 +508,9 @@ impl LeaderFetcher {
         self.shared.fetches.lock().keep_earlier(is_awaited);
     }
 
-    /// Adapts the fetch size to a response or frame that arrived after `took`.
-    fn measure(&mut self, response: &FetchResponse, took: Duration) {
-        let (came, parked) = (records_in(response), self.limits.wait_max);
+    /// Adapts the fetch size to a response or frame with `came` bytes that arrived after `took`.
+    fn measure(&mut self, came: usize, took: Duration) {
+        let parked = self.limits.wait_max;
         if self.fetch_size.is_saturated_by(came, took, parked) {
             self.shared.reachability.lock().saturated = Some(Instant::now());
         }

@@ -505,7 +505,7 @@ impl Waiting {
     fn take_correlation_id(&mut self) -> i32 {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.checked_add(1).unwrap_or(0);
-        // A subscription can outlast all other ids.
+        // Ids wrap around, so skip the one that the subscription still uses.
         match &self.subscriber {
             Some(subscriber) if subscriber.correlation_id == id => self.take_correlation_id(),
             _ => id,

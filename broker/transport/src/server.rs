@@ -398,7 +398,7 @@ async fn handle_requests<S: Service, L: Accepting>(
                 Err(end @ End::Socket(_)) => return end,
                 Err(end) => break end,
             },
-            // After the read, so that a long run of frames cannot keep requests waiting.
+            // Listed after the read, so that requests take priority over frames.
             ready = frames.next() => match send::<L>(ready, stream, config, login_deadline).await {
                 Ok(()) => continue,
                 Err(end) => return end,

@@ -2,8 +2,8 @@
 //! reports what it has stored. Reading, appending and counting progress are the same as for a
 //! fetch.
 //!
-//! Invariant: a stream only ever appends to the follower's log. Anything that a frame cannot settle
-//! ends the stream, and the follower's next fetch deals with it.
+//! Invariant: a stream only appends to the follower's log. After a gap, an error or a divergence,
+//! the stream ends, and an ordinary fetch handles the cause.
 
 use kuorum_protocol::Now;
 use kuorum_replication::{FollowerStep, Ticket};

@@ -44,6 +44,9 @@ message! {
         /// Kuorum's own field, set in a connection's first report. The leader then sends any number
         /// of responses, called frames, with this request's correlation id.
         opens_stream: bool [12..] tag 19318,
+        /// Kuorum's own field, in a report: the time on the follower's monotonic clock, in
+        /// microseconds.
+        stream_time_us: i64 [12..] tag 19319,
     }
 
     /// A follower.
@@ -114,6 +117,9 @@ message! {
         node_endpoints: Vec<NodeEndpoint> [16..] tag 0,
         /// Kuorum's own field, for followers only: whether this connection can carry a stream.
         can_stream: bool [12..] tag 19317,
+        /// Kuorum's own field, in a frame: the latest report's `stream_time_us`, plus the time since
+        /// the leader read that report. From it, the follower learns the current round trip time.
+        stream_time_us: i64 [12..] tag 19318,
     }
 
     /// The fetched data of one topic.

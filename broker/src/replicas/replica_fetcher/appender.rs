@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kuorum_partition::replica_set::Key;
 use kuorum_process::Supervisor;
 use kuorum_protocol::DirectoryId;
@@ -44,9 +45,15 @@ impl Appender {
     ) {
         let mut started = Vec::new();
         let mut queues = self.0.lock();
-        for one in arrived {
+        for mut one in arrived {
             let directory = one.0.directory;
-            *queues.unfinished.entry(one.0.key()).or_default() += 1;
+            let unfinished = queues.unfinished.entry(one.0.key()).or_default();
+            // The records share their frame's buffer. Without a copy, a few bytes that wait for a
+            // hung disk in each frame would keep the other disks' records in memory too.
+            if *unfinished > 0 {
+                one.2.records = one.2.records.as_deref().map(Bytes::copy_from_slice);
+            }
+            *unfinished += 1;
             let queue = queues.waiting.entry(directory).or_insert_with(|| {
                 started.push(directory);
                 Vec::new()

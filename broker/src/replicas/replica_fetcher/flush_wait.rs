@@ -19,8 +19,8 @@ impl FlushWait {
         Self { replicas, deadline }
     }
 
-    /// Returns the deadline if the wait goes on. Every finished flush wakes the fetcher, so checking
-    /// all replicas each time would take quadratic time.
+    /// Returns the deadline while a replica is still flushing. Every finished flush wakes the
+    /// fetcher, so replicas that have flushed are dropped from the list, and not checked again.
     pub(super) fn until(&mut self, now: Instant) -> Option<Instant> {
         let deadline = self.deadline?;
         while now < deadline

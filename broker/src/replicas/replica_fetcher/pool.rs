@@ -380,8 +380,8 @@ impl Fetchers {
     }
 }
 
-/// Returns the number of fetchers per leader when `num.replica.fetchers` is not set. Following is up
-/// to half of a broker's work, so all leaders together get a fetcher for every second core.
+/// Returns the default number of fetchers per leader: half the cores, divided among the leaders.
+/// Copying from leaders is up to half of a broker's work.
 fn derived(cores: usize, leaders: usize) -> usize {
     cores.div_ceil(2 * leaders.max(1)).max(1)
 }

@@ -33,7 +33,7 @@ const REPORT_SPACING: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct LeaderStream {
     frames: Subscription<FetchRequest>,
-    /// The shortest round trip on the connection before it became a stream.
+    /// The shortest round trip that was measured on the connection.
     round_trip: Duration,
     last_frame: Instant,
     last_report: Instant,
@@ -62,11 +62,12 @@ pub(super) async fn next_frame(
     }
 }
 
-/// What the streamed replicas that may have changed need.
+/// The result of checking the streamed replicas: which ones to report, end or check again.
 #[derive(Default)]
 struct DueReports {
     reports: Vec<RequestedPartition>,
-    /// Whether a report differs from the replica's previous one. The others only answer a frame.
+    /// Whether any report differs from that replica's previous one. An unchanged report only
+    /// answers an empty entry, or shows that the follower is alive.
     has_progress: bool,
     /// The replicas that have nothing left to report after `reports`.
     settled: Vec<Key>,
@@ -127,8 +128,7 @@ impl LeaderFetcher {
         let Some(stream) = &mut self.stream else {
             return;
         };
-        let now = Instant::now();
-        let mut took = now - std::mem::replace(&mut stream.last_frame, now);
+        stream.last_frame = Instant::now();
         let rest = std::iter::from_fn(|| stream.frames.try_next());
         let frames: Result<Vec<_>, _> = std::iter::once(first).chain(rest).collect();
         let frames = match frames {
@@ -141,8 +141,20 @@ impl LeaderFetcher {
         reachability.responded(Some(connection));
         reachability.in_flight[STREAM_LANE] = Some(next);
         drop(reachability);
-        for frame in &frames {
-            self.measure(frame, std::mem::take(&mut took));
+        // The time since the report that the last frame echoes includes any queue on the link. A
+        // queue of small frames would not show in their sizes, or in the time between them.
+        let echoed = frames.last().map_or(0, |frame| frame.stream_time_us);
+        let took = self
+            .clock
+            .now()
+            .monotonic
+            .0
+            .saturating_sub(Duration::from_micros(echoed.unsigned_abs()));
+        stream.round_trip = stream.round_trip.min(took);
+        let largest = frames.iter().map(super::records_in).max().unwrap_or(0);
+        self.measure(largest, took);
+        if took > self.limits.wait_max + TARGET_RESPONSE_TIME {
+            self.shared.reachability.lock().saturated = Some(Instant::now());
         }
         let mut fetches = self.shared.fetches.lock();
         let mut arrived = Vec::new();
@@ -184,16 +196,22 @@ impl LeaderFetcher {
             fetches.report_all();
         }
         let (round_trip, renew_at) = (stream.round_trip, stream.renew_at);
+        // The leader stops sending if it gets no report for much longer than a fetch's wait.
+        let interval = self.limits.wait_max.max(RECHECK_INTERVAL);
+        let is_heartbeat_due = instant >= stream.last_report + interval;
         let is_overdue = instant >= stream.last_report + RECHECK_INTERVAL;
         let mut due = self.due_reports(&fetches, self.clock.now());
         for key in &due.ended {
             fetches.end_stream(*key);
             shared.wake.notify_one();
         }
-        // Reports without progress can wait for those of the replicas that are flushing.
+        // If no report shows progress, wait for the running flushes, so that one request covers all
+        // replicas.
         let may_wait = !due.has_progress && !due.flushing.is_empty() && !is_overdue;
-        let is_due =
-            renews || !fetches.forgotten().is_empty() || !due.reports.is_empty() && !may_wait;
+        let is_due = renews
+            || is_heartbeat_due
+            || !fetches.forgotten().is_empty()
+            || !due.reports.is_empty() && !may_wait;
         let request = is_due.then(|| FetchRequest {
             forgotten_topics_data: forgotten_topics(fetches.forgotten()),
             ..self.report_request(round_trip, &due.reports)
@@ -220,18 +238,17 @@ impl LeaderFetcher {
             }
         }
         stream.flush_wait = FlushWait::new(due.flushing, instant + REPORT_SPACING);
-        let renewal = stream.renew_at.max(instant + RECHECK_INTERVAL);
+        let next_report = stream.renew_at.min(stream.last_report + interval);
+        let next_report = next_report.max(instant + RECHECK_INTERVAL);
         let recheck = due.recheck.map_or(deadline, |wait| instant + wait);
-        Some(recheck.min(renewal).min(deadline))
+        Some(recheck.min(next_report).min(deadline))
     }
 
     fn due_reports(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueReports {
         let mut due = DueReports::default();
         let class = *self.shared.class.lock();
         for (key, hosted, streamed) in fetches.changed() {
-            if self.appender.is_appending(key) {
-                continue;
-            }
+            let is_appending = self.appender.is_appending(key);
             let seen = (!hosted.hangs()).then(|| {
                 hosted.try_with(|partition, _| {
                     let high_watermark = partition.leaders_high_watermark();
@@ -258,6 +275,7 @@ impl LeaderFetcher {
             }
             match step.ticket().is_some_and(|ticket| ticket.offset < log_end) {
                 true => due.flushing.push(Arc::clone(hosted)),
+                false if is_appending => {}
                 false => due.settled.push(key),
             }
             let has_progress = streamed.last_report != Some(step);
@@ -280,6 +298,7 @@ impl LeaderFetcher {
         let window = window_bytes(round_trip, partition_max_bytes, self.fetch_size.bytes);
         let mut request = self.fetch_request(NO_SESSION, reports);
         request.stream_window_bytes = bounded(window);
+        request.stream_time_us = self.clock.now().monotonic.0.as_micros() as i64;
         let partitions = (request.topics.iter_mut()).flat_map(|topic| &mut topic.partitions);
         for (partition, report) in partitions.zip(reports) {
             let generation = report.step.ticket().map_or(0, |ticket| ticket.generation);

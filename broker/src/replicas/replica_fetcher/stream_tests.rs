@@ -79,6 +79,7 @@ impl Streaming {
         };
         change(&mut data);
         self.fetcher.take_frames(Ok(FetchResponse {
+            stream_time_us: self.fetcher.clock.now().monotonic.0.as_micros() as i64,
             responses: vec![FetchableTopicResponse {
                 topic_id: topic_id("orders").0,
                 partitions: vec![data],
@@ -166,4 +167,25 @@ async fn a_silent_leader_ends_the_stream() {
     assert!(stream.fetcher.stream.is_none());
     let due = due_requests(&mut stream.fetcher).await;
     assert_eq!(indexes(&due.fetches), [0]);
+}
+
+/// Otherwise a queue of small frames would look like a leader that sends nothing, and the controller
+/// would replace that leader.
+#[tokio::test]
+async fn small_frames_that_arrive_late_show_saturation_and_shrink_the_window() {
+    let mut stream = Streaming::start().await;
+    tokio::time::pause();
+    stream.frame(0, |_| {});
+    assert!(!stream.fetcher.shared.reachability.lock().is_saturated());
+    let late = FetchResponse {
+        stream_time_us: stream.fetcher.clock.now().monotonic.0.as_micros() as i64,
+        ..FetchResponse::default()
+    };
+    tokio::time::advance(Duration::from_secs(2)).await;
+    for _ in 0..4 {
+        stream.fetcher.take_frames(Ok(late.clone()));
+    }
+    assert!(stream.fetcher.shared.reachability.lock().is_saturated());
+    stream.hosted.flush_now();
+    assert_eq!(stream.report().await.stream_window_bytes, 128 << 10);
 }

@@ -115,9 +115,8 @@ pub enum Outcome {
     /// The response will be produced later by this future, and is still sent in request order. The
     /// future must not resolve to another `Later`.
     Later(Pending),
-    /// The request has responses until the connection closes, in place of those of any earlier such
-    /// request. These frames are sent between the responses to later requests, and never delay the
-    /// reading of a request.
+    /// The request is answered with frames until the connection closes. They replace any earlier
+    /// request's frames. Waiting requests are read before each frame, but not while one is written.
     Frames(Frames),
     /// No response is expected (acks=0).
     Silent,

@@ -19,7 +19,7 @@ const TOPIC: &str = "transfers";
 const LEADER: Process = Process::Broker(1);
 const FOLLOWERS: [Process; 2] = [Process::Broker(2), Process::Broker(3)];
 
-/// The line that `/metrics` shows when no Fetch request is waiting in the broker.
+/// The line that `/metrics` shows when no fetch or stream is waiting for records.
 const NO_WAITING_FETCH: &str =
     r#"kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation="Fetch"} 0"#;
 
@@ -100,7 +100,7 @@ async fn slow_follower(lab: &Lab) -> Result<()> {
     let offset = producer.send(record).await?.await?.offset;
     let waited = began.elapsed();
     result(&format!("acknowledged: offset {offset}"));
-    // The leader measures the lag from the follower's last fetch, which began before the pause. The
+    // The leader measures the lag from the follower's last report, which came before the pause. The
     // write can therefore wait less than `REPLICA_LAG`, so require only half of it.
     ensure!(
         waited >= REPLICA_LAG / 2,
@@ -139,9 +139,9 @@ async fn write_to_leader_alone(lab: &Lab) -> Result<()> {
     for follower in FOLLOWERS {
         lab.faults.pause(follower)?;
     }
-    // Write only after the followers' pending fetches have expired. Otherwise the leader would
-    // answer them with the new records, which a follower would read from its socket on resuming.
-    lab.until("the followers' last fetches have ended", async || {
+    // Write only after the leader has stopped streaming to the silent followers. Otherwise it would
+    // send them the new records, which a follower would read from its socket on resuming.
+    lab.until("the leader has stopped sending", async || {
         let text = lab.admin.text(&metrics).await?;
         Ok(text.lines().any(|line| line == NO_WAITING_FETCH))
     })

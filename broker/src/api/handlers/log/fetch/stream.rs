@@ -12,11 +12,8 @@ use super::response::build_response;
 use super::turn::{Reading, find, read_spec};
 use super::{Limits, Requester, fetcher_id, forgotten, named, waiting};
 use crate::api::context::Context;
-use crate::api::follower_stream::FollowerStream;
+use crate::api::follower_stream::{FollowerStream, REPORT_TIMEOUT};
 use crate::api::reply::Reply;
-
-/// A stream is closed after this long without a report. A follower reports at least every 5 s.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The shortest wait for records. A fetch without a wait is slowed down by its round trip, but a
 /// stream would send empty frames without a pause.
@@ -46,9 +43,10 @@ pub(super) fn report(
         return Reply::Close("a follower reported on a connection without its stream".to_owned());
     };
     let window_bytes = usize::try_from(request.stream_window_bytes).unwrap_or(0);
+    let terms = (limits, window_bytes, request.stream_time_us);
     let (forgotten, reports) = (forgotten(&request, version), reports(&request));
     let reports = named(request, version).into_iter().zip(reports);
-    let Some(current) = stream.on_reports((limits, window_bytes), &forgotten, reports) else {
+    let Some(current) = stream.on_reports(terms, &forgotten, reports) else {
         return Reply::Close("a follower's stream has too many partitions".to_owned());
     };
     let (image, now) = (cx.metadata.image(), cx.clock.now());
@@ -96,12 +94,16 @@ async fn next_frame(
     requester: &Requester,
     stream: &FollowerStream,
 ) -> Reply<FetchResponse> {
-    if stream.silence() > REPORT_TIMEOUT {
+    if !stream.await_overdue_report().await {
         return Reply::Close(format!("a follower sent no report for {REPORT_TIMEOUT:?}"));
     }
     let limits = stream.limits();
     let reading = Reading::begin_frame(cx, requester, limits, Arc::clone(&stream.parked));
     stream.await_spacing(Instant::now() + limits.max_wait).await;
     let entries = waiting::read_for_stream(&reading, stream).await;
-    build_response(cx, NO_SESSION, entries, None, requester)
+    let mut reply = build_response(cx, NO_SESSION, entries, None, requester);
+    if let Reply::Now(frame) | Reply::WithRanges(frame, _) = &mut reply {
+        frame.stream_time_us = stream.frame_time_us();
+    }
+    reply
 }

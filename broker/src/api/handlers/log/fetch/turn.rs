@@ -233,7 +233,8 @@ impl<'a> Reading<'a> {
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
         // If consumers may read from followers, send a new high watermark to a follower at once.
         // Its consumers cannot see the new records until it has that high watermark.
-        let is_awaited = self.cx.config.follower_reads
+        // A follower that knows no high watermark is waiting for a response to start its stream.
+        let is_awaited = (self.cx.config.follower_reads || wanted.high_watermark < 0)
             && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
         read.is_urgent()
             || (self.requester.is_replica() && (is_awaited || read.has_deleted_more(wanted)))

@@ -145,3 +145,18 @@ async fn the_fetchers_of_one_follower_do_not_disturb_each_other() {
     write(&broker, 0).await;
     assert_eq!(answers(&waiting.await), [(0, 1, 0)]);
 }
+
+/// If the result waited for records, each new session of the follower could discard it.
+#[tokio::test]
+async fn a_follower_without_a_high_watermark_is_answered_at_once_and_offered_a_stream() {
+    let broker = broker().await;
+    let waits = FetchRequest {
+        max_wait_ms: 60_000,
+        ..request(1, &[(0, 0, -1), (1, 0, 0)])
+    };
+    let response = fetch(&broker.internal(), waits, 18).now_or_never().unwrap();
+    assert_eq!(
+        (answers(&response), response.can_stream),
+        (vec![(0, 0, 0)], true)
+    );
+}

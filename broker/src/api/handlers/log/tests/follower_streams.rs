@@ -182,13 +182,22 @@ async fn an_error_ends_the_stream_of_one_partition_for_good() {
 }
 
 #[tokio::test]
-async fn a_stream_closes_without_reports_and_takes_none_from_another_connection() {
+async fn a_stream_pauses_and_then_closes_without_reports_on_its_own_connection() {
     let mut follower = Follower::open(1 << 20).await;
     let mut other = follower.broker.internal();
     other.connection += 1;
     let reply = handle(&other, reports(1, &[(0, 1, 0)]), 18).await;
     assert!(matches!(reply, Reply::Close(_)), "{reply:?}");
-    tokio::time::advance(Duration::from_secs(16)).await;
+    tokio::time::advance(Duration::from_secs(2)).await;
+    follower.write(0).await;
+    let mut next = pin!((follower.frames)());
+    assert!(
+        next.as_mut().now_or_never().is_none(),
+        "a report is overdue"
+    );
+    follower.report(1, 1, 0).await;
+    assert_eq!(entries(next.await), [(0, 0, 1, 0)]);
+    tokio::time::advance(Duration::from_secs(2)).await;
     let frame = (follower.frames)().await;
     assert!(matches!(frame, Reply::Close(_)), "{frame:?}");
 }
