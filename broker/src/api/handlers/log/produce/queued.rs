@@ -68,9 +68,11 @@ impl Progress {
         options: AppendOptions,
         mut times: WriteTimes,
     ) -> Reply<ProduceResponse> {
-        let call = self.question(cx, options).map(|(producer, partitions)| {
-            queue.request(&verifier, producer, partitions, options.verify_mode())
-        });
+        let call = self
+            .partitions_to_verify(cx, options)
+            .map(|(producer, partitions)| {
+                queue.request(&verifier, producer, partitions, options.verify_mode())
+            });
         let (place, queue, task_cx) = (queue.join(), Arc::clone(queue), cx.clone());
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let cx = &task_cx;

@@ -150,7 +150,7 @@ impl Progress {
         options: AppendOptions,
     ) {
         let mut verdicts = None;
-        if let Some((producer, partitions)) = self.question(cx, options) {
+        if let Some((producer, partitions)) = self.partitions_to_verify(cx, options) {
             let answer = verifier.ask(producer, partitions, options.verify_mode());
             verdicts = options.in_time(cx, answer).await;
         }
@@ -158,7 +158,7 @@ impl Progress {
     }
 
     /// Returns the producer and the partitions to ask the coordinator about, if any.
-    pub(super) fn question(
+    pub(super) fn partitions_to_verify(
         &self,
         cx: &Context,
         options: AppendOptions,
