@@ -49,8 +49,8 @@ settings! {
         /// The directory that stores the metadata log, its snapshots and the Raft vote.
         metadata_log_dir: PathBuf = "metadata.log.dir", Text, Required;
         /// When a broker's connection to the controller breaks, the controller waits this long
-        /// before it fences the broker. A broker whose address refuses connections is fenced within
-        /// 50 ms. Kuorum only.
+        /// before it fences the broker. A distant broker also gets three round trips to reconnect.
+        /// A broker whose address refuses connections is fenced within 50 ms. Kuorum only.
         disconnect_grace: Duration = "broker.disconnect.grace.ms", int(0), "250";
         /// How often the quorum's leader sends heartbeats. Kuorum only.
         quorum_heartbeat_interval: Duration = "quorum.heartbeat.interval.ms", int(1), "100";
