@@ -5,22 +5,28 @@
 //! The product never calls [`off`]. A rule is a function, and what takes its place is written above
 //! it: `#[cfg_attr(feature = "mutations", without(Rule => value))]`. `macros/` has all the forms.
 
-/// One rule, named by what goes wrong without it.
+/// A fault that a test can inject by switching off one rule. Each variant describes the faulty
+/// behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutation {
-    /// The high watermark waits for the proposed set only, not for the maximal one.
+    /// While an ISR change is pending, the high watermark does not wait for every replica that may
+    /// be in the controller's ISR (the maximal ISR).
     HighWatermarkIgnoresMaximalIsr,
-    /// One replica in sync is enough, whatever min.insync.replicas says.
+    /// The leader treats `min.insync.replicas` as 1, whatever its configured value.
     HighWatermarkIgnoresMinIsr,
-    /// The high watermark advances although somebody outside the ISR may lead (KIP-966).
+    /// The high watermark advances although a replica outside the ISR is eligible to become leader
+    /// (KIP-966).
     HighWatermarkIgnoresElr,
-    /// The leader counts itself up to its log end, flushed or not.
+    /// The leader counts its own unflushed records as stored when it advances the high watermark.
     LeaderCountsUnflushed,
-    /// A follower fetches on (and so reports) before what it has is flushed.
+    /// A follower sends its next fetch before flushing, so the leader counts unflushed records as
+    /// stored on that follower.
     FollowerReportsUnflushed,
-    /// A parked produce outlives the epoch that appended it.
+    /// A Produce request that waits for replication can still be acknowledged after the leader
+    /// epoch in which it was appended has ended.
     AckOutlivesEpoch,
-    /// Who believes that it leads says at once that a sequence does not fit.
+    /// A leader reports a sequence gap to a producer without first confirming with the controllers
+    /// that it is still the leader.
     GapsUnconfirmed,
     /// After a batch fails with a retriable error, the producer's later batches are appended before
     /// the failed batch is retried.
@@ -42,59 +48,69 @@ pub enum Mutation {
     CoordinatorUnconfirmed,
     /// A follower may join the ISR before it has reached the start of the leader's epoch.
     JoinBeforeEpochStart,
-    /// A follower may join without having fetched from this very incarnation in this epoch.
+    /// A follower may join the ISR on the strength of fetches that it sent before its broker
+    /// restarted.
     JoinIgnoresBrokerEpoch,
-    /// Nobody looks again at the high watermark when the ISR has shrunk.
+    /// The leader does not recompute the high watermark after the ISR has shrunk.
     ShrinkForgetsHighWatermark,
-    /// A new leader epoch does not send the follower back to truncating, and divergence is not
-    /// looked for.
+    /// A follower neither truncates its log in a new leader epoch, nor checks whether its log has
+    /// diverged from the leader's.
     NoTruncation,
-    /// A follower cuts to its high watermark instead of to the boundary of the epochs (before
-    /// KIP-101).
+    /// A follower truncates to its high watermark, instead of to the offset at which its leader
+    /// epochs diverge from the leader's (as before KIP-101).
     TruncateToHighWatermark,
-    /// A fetch that is answered with a divergence still counts as progress (KAFKA-13141).
+    /// The leader counts a fetch as the follower's progress although the follower's log has
+    /// diverged (KAFKA-13141).
     DivergenceIsProgress,
-    /// A follower appends whatever answer arrives, whichever request it belongs to.
+    /// A follower appends the records of any Fetch response, even if the request is outdated.
     StaleAnswersAppended,
-    /// The leader counts the records that it has streamed to a follower as stored there.
+    /// The leader counts records as stored on a follower as soon as it has streamed them, without
+    /// waiting for the follower's progress report.
     CursorIsProgress,
-    /// A follower appends a frame of a stream that has ended, if the frame's offset fits.
+    /// A follower appends a streamed response whose stream has ended, as long as the response
+    /// starts at the follower's log end.
     StaleFramesAppended,
-    /// A streaming follower counts as lagging while its reports are a round trip behind.
+    /// A streaming follower counts as lagging merely because its progress reports are a round trip
+    /// behind the leader's log end.
     StreamingFollowersLeave,
-    /// Metadata does not settle a change whose reply was lost or refused (KAFKA-14144).
+    /// A leader ignores new partition metadata while an ISR change is pending. The change then
+    /// stays pending if its reply was lost or was an error (KAFKA-14144).
     MetadataSettlesNothing,
-    /// A proposal that was never answered is never sent again (KAFKA-14144).
+    /// A leader never resends an ISR change that the controller has not answered (KAFKA-14144).
     UnansweredIsForgotten,
-    /// Only a recent fetch with new data keeps a follower in sync, so idle partitions flap
-    /// (KAFKA-7152).
+    /// A follower stays in sync only if it has recently fetched new records, so followers of idle
+    /// partitions keep leaving and rejoining the ISR (KAFKA-7152).
     IdleFollowersLeave,
-    /// Consumers read up to the log end.
+    /// Consumers can read up to the log end, beyond the high watermark.
     ConsumersReadToLogEnd,
-    /// A new leader forgets the high watermark it had as a follower and tells what it has at once.
+    /// A new leader forgets the high watermark that it knew as a follower, and gives clients its
+    /// lower high watermark without waiting for it to reach the start of the new epoch.
     LatestBeforeEpochStart,
-    /// A leader goes on although it has been told of another.
+    /// A leader keeps leading after it has learned that another broker is the leader.
     DeposedLeaderStays,
-    /// A process that has just started takes up what the process before it led.
+    /// A restarted broker resumes leading in a leader epoch in which its previous process led.
     RestartedLeaderResumes,
-    /// A restarted replica is elected without a comparison with a second log.
+    /// A restarted replica is elected before its log has been compared with another replica's log.
     RestoredReplicaLeads,
-    /// The leader epoch a caller names is not looked at (before KIP-320).
+    /// A broker does not check the current leader epoch in a request (as before KIP-320).
     EpochsNotCompared,
-    /// Every epoch is said to end where the log ends (KAFKA-6857).
+    /// When asked where a leader epoch ends, the leader always answers with its log end
+    /// (KAFKA-6857).
     EpochsEndAtLogEnd,
-    /// The high watermark is whatever everyone has, even if that is less than before.
+    /// The high watermark is set to the lowest offset among the in-sync replicas, even if that
+    /// moves it backwards.
     HighWatermarkFalls,
-    /// Histories are compared by fetching alone. Safe: this is how Kafka does it since KIP-595.
+    /// A follower skips OffsetsForLeaderEpoch, and detects divergence only from Fetch responses.
+    /// This mutation is safe: Kafka has worked this way since KIP-595.
     NoTruncatingPhase,
     /// Out-of-sync followers are never removed.
     NeverShrinks,
-    /// A leader proposes a member that is fenced or shutting down (before KIP-841); the controllers
-    /// refuse it.
+    /// A leader proposes adding a broker that is fenced or shutting down to the ISR (as before
+    /// KIP-841). The controllers still refuse the proposal.
     LeavingIsProposed,
-    /// Nobody minds that a new member of the ISR is fenced or shutting down.
+    /// A broker that is fenced or shutting down is allowed to join the ISR.
     LeavingMayJoin,
-    /// A broker that is shutting down hands nothing over.
+    /// A broker that is shutting down does not hand its leaderships over to other replicas.
     LeavingKeepsLeading,
     /// A leader acknowledges `acks=1` writes although it may have been fenced.
     LapsedSessionAcknowledges,
@@ -167,28 +183,35 @@ pub enum Mutation {
     LastReplicaUnchecked,
     /// Brokers keep no reserve on their disks, and write until a write fails.
     DisksFillUp,
-    /// A leader that is shutting down keeps members that are out, and nobody may join it to take
-    /// over.
+    /// A leader that is shutting down keeps unavailable brokers in its ISR. Its ISR changes are
+    /// then rejected, so no replica can join the ISR to take over.
     LeavingLeaderKeepsTheDead,
-    /// A broker that is shutting down is let go although leaders still wait for it.
+    /// The controller lets a broker finish its controlled shutdown while that broker is still in
+    /// the ISR of partitions that other brokers lead.
     LetGoWhileCountedOn,
-    /// Whatever the topic's policy says, a leader that lacks records is better than none.
+    /// The controller elects a replica that lacks committed records, even if the topic forbids
+    /// unclean elections.
     UncleanWhateverThePolicy,
-    /// In an unclean election a replica whose log began with nothing is as good as any other.
+    /// An unclean election does not rank a replica last although its log is new or was wiped.
     UnfilledLeadsTheRest,
     /// A preferred leader is elected whether or not it is in sync.
     PreferredOutsideIsr,
-    /// A batch of a controller that is no longer in office counts like any other.
+    /// A batch of metadata records is applied although the controller that wrote it is no longer
+    /// the active controller.
     DeposedControllerDecides,
-    /// A part of a large decision takes effect without waiting for the others.
+    /// When a large metadata change is split into parts, each part takes effect without waiting for
+    /// the last one.
     PartsApplyAlone,
-    /// A large decision takes effect although one of its parts is not in the log.
+    /// A large metadata change that was split into parts takes effect although one part is missing
+    /// from the log.
     MissingPartsGoUnnoticed,
-    /// A controller that takes office does not know whom it has to miss (KIP-631).
+    /// A newly active controller starts no sessions for the unfenced brokers, so it never fences a
+    /// broker that is already dead (KIP-631).
     DeadBrokersForgotten,
     /// A heartbeat that was sent before a broker was fenced unfences it.
     DelayedHeartbeatUnfences,
-    /// A new controller ignores what it heard from the brokers as a standby.
+    /// A newly active controller ignores when it last heard from each broker as a standby, so it
+    /// takes longer to fence a dead broker.
     NewControllerWaitsLong,
     /// After a stall, a controller does not give the brokers a new full session timeout in which to
     /// send a heartbeat.
@@ -205,20 +228,22 @@ pub enum Mutation {
     /// The coordinator treats a partition as revoked whenever a KIP-848 member's heartbeat does not
     /// list it as owned, even if the member is about to take that partition.
     StaleReportsRevoke,
-    /// Votes and appends time out before a slow disk can complete them.
+    /// Raft vote and append requests between controllers time out before a slow disk can complete
+    /// them.
     RaftRequestsTimeOutEarly,
-    /// Every connection waits for a name lookup of its own.
+    /// DNS results are not reused, so every new connection waits for its own lookup.
     LookupsInDeadlines,
-    /// A follower that must cut below its own log start keeps its start, and a hole where the
-    /// leader has records.
+    /// A follower that must truncate to below its own log start offset keeps that start offset. It
+    /// then lacks earlier records that the leader has.
     CutStopsAtLogStart,
-    /// A move completes as soon as one of those that are to stay is in sync.
+    /// A reassignment completes before all of its target replicas are in the ISR.
     MoveCompletesTooSoon,
-    /// Who leaves with a move does so under the leader epoch that counted on it.
+    /// A reassignment removes replicas from a partition without starting a new leader epoch.
     MoveKeepsLeaderEpoch,
-    /// The balancer replaces a broker's replicas as soon as it is out.
+    /// The balancer replaces a broker's replicas as soon as the broker is unavailable, without the
+    /// configured delay.
     BalancerDoesNotWait,
-    /// The balancer starts moves although a third or more of the brokers are out.
+    /// The balancer starts reassignments although a third or more of the brokers are unavailable.
     BalancerIgnoresMassOutage,
     /// The balancer moves replicas to and from brokers that are drained for maintenance.
     BalancerIgnoresDraining,
@@ -226,7 +251,7 @@ pub enum Mutation {
     BalancerTakesOperatorMoves,
     /// The balancer moves partitions that have no leader to copy from.
     BalancerMovesLeaderless,
-    /// What an unclean election makes a replica cut off is gone.
+    /// After an unclean election, a replica truncates records without first saving a copy of them.
     CutWithoutSalvage,
     /// A replaced leader truncates the records that it acknowledged with `acks=1`, without saving a
     /// copy for the operator to replay.
@@ -236,20 +261,25 @@ pub enum Mutation {
     DeletedWithoutSalvage,
     /// A broker deletes every log that the metadata does not mention.
     UnknownLogsDeleted,
-    /// A recovery elects the first replica that has a log, however short that is.
+    /// Cluster recovery elects the first replica that has a log, even if another replica's log is
+    /// longer.
     RecoveryElectsFirstReplica,
-    /// A recovery continues from the highest leader epoch and producer id that it can see.
+    /// Cluster recovery continues from the highest known leader epoch and producer id, without
+    /// skipping ahead. It can then reuse values that the lost cluster had already assigned.
     RecoveryReusesNumbers,
-    /// Groups are told that they have no offsets on a topic whose offsets are being restored.
+    /// While a topic's committed offsets are still being restored, consumer groups are told that
+    /// they have no offsets for it.
     RestoredOffsetsNotAwaited,
-    /// A restore replaces the topic that has taken the name, even if it has records.
+    /// Restoring a topic replaces an existing topic of the same name, even if that topic has
+    /// records.
     RestoreReplacesRecords,
-    /// A recovery ignores what the replicas know about the archive.
+    /// Cluster recovery ignores the replicas' information about which records are archived.
     RecoveryForgetsArchive,
-    /// The high watermark is what the leader alone has: acks=all is no more than acks=1.
+    /// The high watermark follows the leader's own log without waiting for followers, so `acks=all`
+    /// is no safer than `acks=1`.
     LeaderAcknowledgesAlone,
-    /// A broker that comes back keeps the places of its replicas, whatever it has left of them
-    /// (before KIP-858).
+    /// A restarted broker's replicas stay in the ISR or eligible for election, even if their logs
+    /// have lost records (as before KIP-858).
     WipedCountsAsIntact,
     /// When a broker starts on an empty log directory by mistake, its single-replica partitions
     /// restart empty in that directory, instead of waiting for the original directory.
@@ -260,173 +290,214 @@ pub enum Mutation {
     /// A truncation that removes no record keeps the leader epochs that begin at the truncation
     /// offset (KAFKA-10706).
     EmptyEpochsStay,
-    /// A broker that finds a log damaged when it opens it keeps that to itself.
+    /// A broker that finds a log damaged on opening it does not report the damage to the
+    /// controller.
     DamageGoesUntold,
-    /// A replica never fetches its damaged ranges from the others.
+    /// A replica never repairs its damaged offset ranges by fetching them from other replicas.
     DamageIsNotRepaired,
     /// An uncleanly elected leader reuses archived offsets (KAFKA-16890).
     LeaderIgnoresArchive,
-    /// A log that is as long as the archive counts as agreeing with it.
+    /// A log is assumed to match the archive if it reaches the archive's end offset, without a
+    /// comparison of leader epochs.
     ArchiveEpochsNotCompared,
-    /// A replica that starts at the archived end knows no producer.
+    /// A replica whose log restarts at the archive's end offset does not load the archived producer
+    /// state.
     LoadDropsProducers,
     /// A restored partition keeps its old producers and transactions (redpanda#15054).
     RestoreKeepsProducers,
-    /// A damaged range is given up although the archive has it.
+    /// A replica discards a damaged range of records although it could repair it from the archive.
     RepairIgnoresArchive,
     /// Batches are served from disk without a CRC check.
     ReadsGoUnchecked,
     /// Records from the archive come without their aborted transactions (KAFKA-16780).
     TieredAbortsShown,
-    /// Records that cannot be read from the archive count as deleted.
+    /// If records cannot be read from the archive, the consumer is told that they are out of range,
+    /// as if they had been deleted.
     UnreadableIsOutOfRange,
     /// A failed read of the archive is not reported.
     ReadFailuresGoUnnamed,
-    /// A broker that finds nothing in a log when it opens it keeps that to itself.
+    /// A broker that finds a log empty on opening it does not report that to the controller.
     EmptyLogsGoUntold,
-    /// Nobody is told that a directory has failed.
+    /// A broker neither takes a failed log directory offline nor reports the failure.
     DiskFailureGoesUntold,
     /// Batches are archived without a check of their CRCs, offsets and leader epochs.
     ArchiveUploadsUnchecked,
-    /// What is read from the archive is not compared with its checksum.
+    /// Data that is downloaded from the archive is not verified against its checksum.
     ArchiveDownloadsUnchecked,
-    /// A session ends when the wall clock says so.
+    /// The controller times broker sessions with the wall clock instead of the monotonic clock.
     SessionsByWallClock,
-    /// Garbage collection deletes an object when it first finds no reference to it.
+    /// The archive's garbage collection deletes an object the first time that it finds the object
+    /// unreferenced, without a grace period.
     ArchiveCollectsAtOnce,
-    /// Garbage collection ignores what restore points refer to.
+    /// The archive's garbage collection deletes objects that restore points still refer to.
     ArchiveCollectsWhatPointsNeed,
     /// Only the active controller's config file sets the cluster's defaults.
     ActiveFileWins,
-    /// A controller that nobody answers decides alone.
+    /// A controller treats unanswered Raft requests as successful, so it can win elections and
+    /// commit metadata without a majority.
     OneControllerDecides,
-    /// A controller that has lost its directory takes the place of the voter with its id (before
-    /// KIP-853).
+    /// A controller that has lost its data directory votes again as the voter with the same node id
+    /// (as before KIP-853).
     WipedControllerVotes,
-    /// What a crash left half-written at the end of a log stays there, and what comes next is
-    /// written after it.
+    /// Recovery does not truncate a partly written batch at the end of a log, so new batches are
+    /// appended after it.
     TornTailStays,
-    /// A sync that failed is tried again. The kernel has forgotten by then what it could not write,
-    /// and says yes.
+    /// A failed sync is retried. The retry succeeds although the data is not on disk, because the
+    /// kernel has already marked the unwritten pages as clean.
     FailedSyncIsRepeated,
-    /// Recovery counts records that a failed sync left only in the page cache.
+    /// Recovery treats records as durable although a failed sync left them only in the page cache.
     CachedTailCounts,
-    /// A journal frame counts before the earlier ones are durable.
+    /// A write to the journal counts as durable while earlier writes to the journal are still in
+    /// flight.
     JournalFramesUnordered,
-    /// Journaled records count as flushed although earlier records are not.
+    /// Records in the journal count as flushed although earlier records of the same log, which
+    /// bypassed the journal, are not flushed.
     JournalSkipsGaps,
-    /// Journal frames are freed without syncing their segments.
+    /// Journal space is reused before the log segments that hold the same records have been synced.
     JournalReclaimsUnsynced,
-    /// The journal keeps the entries of truncated and replaced segments.
+    /// The journal keeps its entries for log segments that were truncated or replaced, so a replay
+    /// can bring removed records back.
     JournalKeepsReleased,
-    /// Appends are journaled although their file's name is not durable.
+    /// An append is made durable through the journal although its segment file's directory entry
+    /// has not been synced.
     JournalTakesUnnamed,
-    /// A full journal overwrites frames that are still needed.
+    /// A full journal overwrites entries that are still needed for crash recovery.
     JournalOverwritesLive,
     /// A damaged journal is not reported.
     JournalLossUntold,
-    /// Replay skips segments that seem to have the journaled bytes.
+    /// Journal replay skips bytes that a segment file already seems to contain, although they may
+    /// be only in the page cache.
     JournalTrustsCache,
     /// `meta.properties` does not show that the directory has a journal.
     JournalUnmarked,
     /// The journal is not replayed after a crash.
     JournalNotReplayed,
-    /// `log-start-offset-checkpoint` is used without a check.
+    /// The offsets in `log-start-offset-checkpoint` are used without being validated.
     LogStartCheckpointIsBelieved,
-    /// Who asks for a replay again gets another one, by another producer.
+    /// A repeated request to replay salvaged records starts a second replay with a new producer id,
+    /// instead of finding the first replay.
     ReplaysAreForgotten,
-    /// What a write of a group was to answer is answered although another coordinator leads by then
-    /// (KAFKA-20634).
+    /// A group coordinator that resigns answers its pending requests with success, although their
+    /// writes may never be committed (KAFKA-20634).
     AnswerOutlivesCoordinator,
-    /// Whoever once was a member may still commit.
+    /// The group coordinator accepts offset commits from former members and from old generations.
     OldGenerationsCommit,
-    /// What comes late over a connection that a member gave up counts as its latest commit.
+    /// A delayed offset commit from a member's older connection overwrites a commit from its newer
+    /// connection.
     GivenUpConnectionsCommit,
-    /// Time in which a coordinator stood still counts for the sessions of its members.
+    /// The time during which a group coordinator was stalled counts toward its members' session
+    /// timeouts.
     PausesEndSessions,
-    /// A new coordinator does not tell partitions what the one before may not have told them.
+    /// A new transaction coordinator does not resend the markers that the previous coordinator may
+    /// have left unwritten.
     OutcomesAreToldOnce,
-    /// Coordinators decide commits while a restore point is cut.
+    /// Transaction coordinators keep committing transactions while a restore point's offsets are
+    /// being chosen.
     PointsDoNotPauseCommits,
-    /// A restore point is cut without waiting for the markers of earlier commits.
+    /// A restore point's offsets are chosen before the markers of already committed transactions
+    /// are written.
     PointsIgnoreMarkers,
-    /// A restore point cuts groups' offsets after the other partitions.
+    /// A restore point captures the groups' committed offsets after the other partitions, instead
+    /// of before them. It can then lack the output for records that count as consumed.
     PointsCutOffsetsLast,
-    /// Who did not end a transaction in time goes on in the same epoch (KAFKA-6119).
+    /// When a transaction times out, the producer's epoch is not bumped, so the producer can keep
+    /// writing (KAFKA-6119).
     LateProducersGoOn,
-    /// An end that comes late ends the next transaction (KAFKA-17754).
+    /// EndTxn does not bump the producer epoch, so a delayed EndTxn can end the producer's next
+    /// transaction (KAFKA-17754).
     LateEndsCount,
     /// A batch is acknowledged as a duplicate of an earlier batch whose transaction has ended.
     DuplicatesOutliveTransaction,
     /// A group's offsets that are sent in a transaction take effect at once, even if the
     /// transaction later aborts.
     StagedOffsetsCount,
-    /// Who takes a partition over does not wait for transactions that may still commit offsets of
-    /// it (before KIP-447).
+    /// OffsetFetch returns a partition's committed offset although an open transaction may still
+    /// change it (as before KIP-447).
     UnstableOffsetsTold,
-    /// Whoever believes that it coordinates a group says at once where its consumers begin.
+    /// A group coordinator answers OffsetFetch without first confirming that it is still the
+    /// coordinator.
     OffsetsUnconfirmed,
     /// A mirror continues after an election without comparing its history with the source's.
     MirrorSkipsEpochCheck,
-    /// A mirror appends batches of a source epoch that the controllers have not recorded.
+    /// A mirror appends batches from a new leader epoch of the source before the controllers have
+    /// recorded that epoch.
     MirrorAppendsBeforeEpoch,
     /// A mirror continues although the source deleted records that it had not copied yet.
     MirrorSkipsLostStart,
     /// A mirror continues with a source topic that was deleted and created again.
     MirrorIgnoresTopicId,
-    /// A resumed or recopied partition keeps records that differ from the source's.
+    /// When mirroring resumes or a partition is copied again, the mirror keeps records that differ
+    /// from the source's.
     MirrorRejoinsUncompared,
-    /// A recopy truncates the leader's log without salvaging the records.
+    /// When a mirrored partition is copied again, its leader truncates records without first saving
+    /// a copy of them.
     MirrorRejoinsWithoutSalvage,
-    /// A tiered partition's log start is that of the replica's own log.
+    /// A tiered partition uses the start of the replica's local log as its log start offset,
+    /// although the archive has earlier records.
     LogStartFollowsLocalStart,
-    /// Local retention deletes records without reading them back from the archive.
+    /// Local retention deletes records without first checking that they can be read from the
+    /// archive.
     LocalRetentionTrustsArchive,
-    /// Compaction passes the archived end.
+    /// Compaction processes records that have not been archived yet.
     CompactionOutrunsArchive,
     /// A mirror continues although the source may have removed tombstones that it never saw.
     MirrorIgnoresCompactionLag,
-    /// A promoted partition remembers the source's producers (redpanda#31659).
+    /// A mirrored partition that is promoted to accept writes keeps the state of the source's
+    /// producers (redpanda#31659).
     MirrorKeepsProducers,
-    /// A mirror that skips deleted records leaves its transactions open.
+    /// When a mirror skips records that the source has deleted, it does not abort the open
+    /// transactions whose markers may have been among those records.
     MirrorSkipsMarkers,
-    /// A lagging mirror stops at a gap although the source has all copied records.
+    /// A lagging mirror stops at a gap in the source's offsets, without checking whether the source
+    /// still has all the records that were copied.
     MirrorStopsWithoutComparing,
-    /// A mirror stops for records that it would have deleted anyway.
+    /// A mirror stops because the source has deleted uncopied records, although the mirror's own
+    /// retention would have deleted them too.
     MirrorStopsAtRetention,
-    /// A promotion appends a batch although it has no transaction to abort.
+    /// Promoting a mirrored partition appends a batch, which uses up an offset, although there is
+    /// no transaction to abort.
     MirrorOpeningTakesOffset,
-    /// A failover leaves the source's open transactions open.
+    /// A failover to a mirror does not abort the transactions that were open at the source.
     MirrorLeavesTransactionsOpen,
-    /// A mirror numbers batches itself, as a producer's, where the source has a gap.
+    /// A mirror assigns consecutive offsets to copied batches, instead of keeping the gaps in the
+    /// source's offsets.
     MirrorClosesGaps,
     /// A mirror's log start does not follow the source's (redpanda#30996).
     MirrorKeepsLogStart,
-    /// A source's ACL on a wildcard or prefix is copied as it is.
+    /// A mirror copies a source's wildcard or prefix ACL unchanged, instead of limiting it to the
+    /// mirrored resources.
     MirrorCopiesWildcards,
-    /// Only the controller's memory says which ACLs were copied.
+    /// The list of ACLs that a mirror has copied is kept only in the controller's memory, not in
+    /// the metadata.
     MirrorForgetsAclOwners,
-    /// An operator's ACL counts as a copy if the source has it too.
+    /// A mirror treats an ACL that an operator created as its own copy, if the source has the same
+    /// ACL.
     MirrorTakesOwnAcls,
-    /// The ACLs of a promoted topic still follow the source.
+    /// A mirror keeps copying a topic's ACLs from the source after the topic has been promoted.
     MirrorAclsOutliveSwitch,
-    /// Nothing records who has lost Write.
+    /// A mirror does not record which principals have lost their Write permission.
     MirrorHidesLostWrite,
     /// Groups' offsets are copied before the records that they refer to (KAFKA-12468).
     MirrorOffsetsDoNotWait,
-    /// The source's offsets replace those that a group has committed here since.
+    /// Offsets that are copied from the source overwrite offsets that the group has since committed
+    /// on this cluster.
     MirrorRewindsGroups,
-    /// A copied offset is written after a client's commit that is still being replicated.
+    /// An offset that is copied from the source overwrites a client's commit that is still being
+    /// replicated.
     MirrorOvertakesCommits,
-    /// A promoted group still gets the source's offsets.
+    /// A mirror keeps copying a group's offsets from the source after the group has been promoted.
     MirrorIgnoresGroupOwner,
-    /// A group that follows again keeps the commits of its rehearsal.
+    /// When a group is mirrored again after a failover rehearsal, it keeps the offsets that it
+    /// committed during the rehearsal.
     MirrorKeepsRehearsal,
-    /// A group is promoted while it commits at the source without membership.
+    /// A group is promoted although consumers that are not group members are still committing its
+    /// offsets at the source.
     MirrorIgnoresStandaloneCommits,
-    /// A promotion does not check that a partition has all of the source.
+    /// A mirrored partition is promoted without a check that it has copied all of the source's
+    /// records.
     MirrorPromotesUnchecked,
-    /// An acknowledgement is confirmed before its state write is committed.
+    /// A share consumer's acknowledgement is confirmed before the resulting share state is
+    /// committed.
     ShareConfirmsBeforeWrite,
     /// The share coordinator accepts writes from an older leader epoch.
     ShareLeadersUnfenced,
@@ -434,19 +505,25 @@ pub enum Mutation {
     ShareLateWritesCount,
     /// The share coordinator accepts writes from before an offset reset.
     ShareStateEpochIgnored,
-    /// A record is finished although its dead letter could not be written.
+    /// A share group treats a record as finished although writing it to the dead-letter topic
+    /// failed.
     ShareDropsFailedLetters,
-    /// After a failover, offsets between stored ranges count as finished (KAFKA-18494).
+    /// After a failover, a share-partition treats the offsets between its stored ranges as finished
+    /// (KAFKA-18494).
     ShareSkipsStoredGaps,
-    /// The state of truncated records applies to the records that replace them.
+    /// After a log is truncated, the delivery state of the removed records is applied to the new
+    /// records at the same offsets.
     ShareIgnoresTruncation,
-    /// An ordered group delivers a record while an earlier one of its key is unfinished.
+    /// An ordered share group delivers a record while an earlier record with the same key is
+    /// unfinished.
     ShareIgnoresKeyOrder,
-    /// An ordered group delivers records before their acquisition is committed.
+    /// An ordered share group delivers records before their acquisition is committed to the share
+    /// state.
     ShareDeliversBeforeWrite,
-    /// A new leader ignores the stored locks of an ordered group.
+    /// A new partition leader ignores the stored record locks of an ordered share group.
     ShareForgetsHolders,
-    /// A held record gives up its key when it is removed from the log.
+    /// When a record that a consumer has locked is removed from the log, later records with the
+    /// same key can be delivered at once.
     ShareRemovalFreesKey,
     /// Retention runs before the leader knows which records must still be dead-lettered.
     ShareRetentionIgnoresStoredState,
