@@ -220,10 +220,11 @@ impl Lab {
         self.whole().await
     }
 
-    /// Puts this round trip between the nodes. See [`Network::delay`].
+    /// Delays packets between the nodes, so that a round trip takes `round_trip`. See
+    /// [`Network::delay`].
     ///
     /// # Errors
-    /// When nodes are not hosts, or their packets cannot be delayed.
+    /// If the nodes do not each have their own host, or their packets cannot be delayed.
     pub fn delay_links(&self, round_trip: Duration) -> Result<DelayedLinks> {
         let links = self
             .faults

@@ -19,18 +19,21 @@ pub const CLIENTS: &str = "10.77.0.254";
 /// The number of the host on which the clients run.
 pub const CLIENTS_HOST: i32 = 254;
 
-/// One for each node, and one for a broker that a scenario may add.
+/// The host numbers of the first cluster: one for each of its three nodes, and one for a broker
+/// that a scenario may add.
 pub const FIRST_SITE: RangeInclusive<i32> = 1..=4;
 /// The nodes of a second cluster, which exist only if a scenario adds them.
 pub const SECOND_SITE: RangeInclusive<i32> = 5..=7;
 
-/// Contains every node's address, but not that of the clients.
+/// The subnet that contains every node's address, but not the clients' address.
 const NODES: &str = "10.77.0.0/28";
 const DELAY_DEVICE: &str = "delay0";
-/// In C, because attaching to a TUN device would need `unsafe`. The benchmarks use it too.
+/// The source of the program that delays packets, which the benchmarks use too. It is written in C,
+/// because attaching to a TUN device from Rust would need `unsafe`.
 const DELAY_SOURCE: &str = include_str!("../../bench/peer/delay.c");
 
-/// The programs that delay packets. Once this is dropped, the nodes no longer reach each other.
+/// The running processes that delay packets between nodes. Dropping this value kills them, and the
+/// nodes can then no longer reach each other.
 #[derive(Debug)]
 #[must_use]
 pub struct DelayedLinks(Vec<Child>);
@@ -38,7 +41,7 @@ pub struct DelayedLinks(Vec<Child>);
 impl Drop for DelayedLinks {
     fn drop(&mut self) {
         for program in &mut self.0 {
-            // It may have ended already.
+            // Ignore errors, because the process may have exited already.
             drop(program.kill());
             drop(program.wait());
         }
@@ -116,8 +119,9 @@ impl Network {
         ip(&format!("-n {name} neigh del {address} dev eth0"))
     }
 
-    /// Gives the links within the first site this round trip, and leaves those to the clients as
-    /// they are. Packets leave through `eth0` after their delay, so cuts and limits still apply.
+    /// Delays packets between the hosts of [`FIRST_SITE`], so that a round trip takes `round_trip`.
+    /// Traffic to the clients is not delayed. Delayed packets still leave through `eth0`, so
+    /// simulated network partitions and bandwidth limits apply to them.
     ///
     /// # Errors
     /// If gcc cannot build the program in `directory`, or there is no usable `/dev/net/tun`.
@@ -131,8 +135,8 @@ impl Network {
             ip(&format!(
                 "-n {name} link set {DELAY_DEVICE} txqueuelen 10000 up"
             ))?;
-            // A delayed packet returns with the host's own source address, and must still be
-            // forwarded.
+            // The delay program writes each packet back to the TUN device, so the packet arrives
+            // with this host's own source address. Make the kernel accept and forward it.
             ip(&format!(
                 "netns exec {name} sysctl -w net.ipv4.ip_forward=1 \
                  net.ipv4.conf.{DELAY_DEVICE}.accept_local=1 \
@@ -153,7 +157,8 @@ impl Network {
             ip(&format!(
                 "-n {name} route add {NODES} dev {DELAY_DEVICE} src {address} table 1"
             ))?;
-            // Only packets that the host itself sends, so that none is delayed twice.
+            // Route only locally generated packets (`iif lo`) to the delay device. A packet that
+            // comes back from that device must not be delayed again.
             ip(&format!("-n {name} rule add iif lo lookup 1"))?;
         }
         Ok(links)

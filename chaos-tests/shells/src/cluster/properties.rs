@@ -30,7 +30,8 @@ pub(super) fn required(machine: Machine) -> Properties {
         ],
     });
     if let Machine::Broker(_) = machine {
-        // The default depends on the machine's cores, so a seed would not replay elsewhere.
+        // Fix the number of fetchers. The default depends on the machine's cores, so the same seed
+        // would give a different run on another machine.
         lines.insert("num.replica.fetchers", "1".to_owned());
     }
     let voters = CONTROLLERS.map(|id| format!("{id}@{}:{QUORUM_PORT}", controller_host(id)));

@@ -65,7 +65,8 @@ pub(super) enum Message {
         report: Report,
         spec: ReadSpec,
     },
-    /// `fetched` is `None` if the leader has ended the stream.
+    /// A Fetch response that the leader streams without a request. `fetched` is `None` if the
+    /// leader has ended the stream.
     Frame {
         partition: PartitionNumber,
         ticket: Ticket,
@@ -170,7 +171,7 @@ pub(super) enum Message {
 }
 
 impl Message {
-    /// Returns the partition of a message that brings records to a follower.
+    /// If this message carries records to a follower, returns their partition.
     fn replicates(&self) -> Option<PartitionNumber> {
         match self {
             Self::FetchAnswer {
@@ -250,7 +251,7 @@ impl Network {
         self.saturation = Some(interval);
     }
 
-    /// Whether `message` passes a [saturated](Self::saturate) link.
+    /// Whether `message` gets through. Always true unless links are [saturated](Self::saturate).
     pub(super) fn has_room(&mut self, to: Peer, message: &Message, elapsed: Duration) -> bool {
         let (Some(interval), Some(partition)) = (self.saturation, message.replicates()) else {
             return true;
@@ -263,7 +264,7 @@ impl Network {
         is_turn
     }
 
-    /// Sets the time that a message between two brokers travels, beyond the usual delay.
+    /// Sets an extra one-way delay for every message between two brokers.
     pub(super) fn set_distance(&mut self, one_way: Duration) {
         self.weather.distance = one_way;
     }
@@ -283,8 +284,9 @@ impl Network {
         self.cut.contains(&(from, to))
     }
 
-    /// Returns the delay of each delivery of a message: none if it is lost, two if duplicated.
-    /// A stream's messages keep their order, unless one of them is late.
+    /// Returns one delay for each copy of a message that arrives: none if the message is lost, and
+    /// two if it is duplicated. Messages of streamed replication (`is_streamed`) get a fixed delay,
+    /// so they stay in order unless a fault makes one of them late.
     pub(super) fn arrivals(
         &self,
         (from, to): (Peer, Peer),

@@ -118,8 +118,8 @@ impl World {
         }
     }
 
-    /// Waits for the consumers of partition 0. The records that the followers lacked have only now
-    /// become readable, and the final checks expect them to be read.
+    /// Waits until the consumers have read all of partition 0, as the final checks expect. Records
+    /// that the followers lacked during the fault become readable only after it has ended.
     pub(super) fn await_consumers(&mut self) {
         self.run_until(CONVERGENCE_TIMEOUT, |world| {
             world.clients.have_read(0, world.ledgers[0].end())

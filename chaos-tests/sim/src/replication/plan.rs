@@ -20,7 +20,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// `log.journal.bytes`, if the brokers have journals.
     pub journal_bytes: Option<u64>,
-    /// Whether followers stream. Otherwise they only fetch, as they do from an older leader.
+    /// Whether followers use streamed replication. If not, they use only ordinary fetches, as they
+    /// do when the leader runs an older release.
     pub streams: bool,
     pub replica_lag_time_max: Duration,
     pub session_timeout: Duration,
@@ -124,7 +125,7 @@ pub struct Network {
     pub late: usize,
     /// The maximum delay.
     pub latest: Duration,
-    /// The time that a message between two brokers travels, beyond the usual delay.
+    /// An extra one-way delay for every message between two brokers.
     pub distance: Duration,
 }
 

@@ -122,9 +122,9 @@ impl World {
         self.await_convergence("the follower that had been silent did not come back");
     }
 
-    /// Writes many times per round trip over far links, so that no follower is ever at the
-    /// leader's log end. All followers must stay in the ISR. Only a quarter of the seeds do this,
-    /// which saves time.
+    /// Adds a long delay between brokers, and writes many times per round trip, so that no follower
+    /// ever reaches the leader's log end. All followers must still stay in the ISR. To save time,
+    /// only a quarter of the seeds run this scenario.
     fn probe_distance(&mut self) {
         if self.plan.seed % 4 != 2 {
             return;

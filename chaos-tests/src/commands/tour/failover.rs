@@ -100,8 +100,9 @@ async fn slow_follower(lab: &Lab) -> Result<()> {
     let offset = producer.send(record).await?.await?.offset;
     let waited = began.elapsed();
     result(&format!("acknowledged: offset {offset}"));
-    // The leader measures the lag from the follower's last report, which came before the pause. The
-    // write can therefore wait less than `REPLICA_LAG`, so require only half of it.
+    // The leader measures the lag from the follower's last progress report, which came before the
+    // follower was paused. The write can therefore wait less than `REPLICA_LAG`, so require only
+    // half of that time.
     ensure!(
         waited >= REPLICA_LAG / 2,
         "the write waited only {waited:?}"
@@ -139,8 +140,9 @@ async fn write_to_leader_alone(lab: &Lab) -> Result<()> {
     for follower in FOLLOWERS {
         lab.faults.pause(follower)?;
     }
-    // Write only after the leader has stopped streaming to the silent followers. Otherwise it would
-    // send them the new records, which a follower would read from its socket on resuming.
+    // Write only after the leader has stopped streaming to the paused followers. Otherwise the new
+    // records would wait in the followers' sockets, and the followers would receive them on
+    // resuming.
     lab.until("the leader has stopped sending", async || {
         let text = lab.admin.text(&metrics).await?;
         Ok(text.lines().any(|line| line == NO_WAITING_FETCH))

@@ -9,7 +9,7 @@ use crate::checkers::PartitionNumber;
 use crate::replication::network::{Message, Peer};
 use crate::replication::{World, WorldEvent};
 
-/// Returns what a follower receives of the leader's read.
+/// Converts the result of a leader's read into the response that the follower receives.
 pub(super) fn fetched(outcome: ReadOutcome) -> Fetched {
     Fetched {
         records: outcome.records,

@@ -30,7 +30,7 @@ pub(in crate::replication) struct Replica {
     pub(super) flush: Option<FlushJob<SimDir>>,
     pub(super) fetching: Option<u64>,
     pub(super) receiving: Option<Receiving>,
-    /// A leader's streams, by follower.
+    /// If this replica leads, the state of its replication stream to each follower.
     pub(super) sending: BTreeMap<BrokerId, Sending>,
     pub(super) altering: Option<u64>,
     /// The number of the last ISR proposal that was sent.

@@ -1,7 +1,8 @@
-//! Streamed replication: a follower's reports, and its leader's frames.
+//! Simulates streamed replication: a follower sends progress reports, and its leader sends Fetch
+//! responses ("frames") without waiting for requests.
 //!
-//! Unlike on a real connection, reports and frames may be lost, repeated and overtaken. That stands
-//! for connections that break, and whose last messages arrive late.
+//! Unlike on a real connection, these messages may be lost, duplicated or reordered. That models
+//! connections that break, and whose last messages arrive late.
 
 use std::time::Duration;
 
@@ -14,28 +15,29 @@ use crate::checkers::PartitionNumber;
 use crate::replication::World;
 use crate::replication::network::{Message, Peer};
 
-/// A follower ends its stream after this long without a frame.
+/// A follower ends its stream if no response arrives from the leader for this long.
 const FRAME_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A follower's stream.
+/// The follower's state for a replication stream from its leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiving {
     ticket: Ticket,
     last_frame: Duration,
 }
 
-/// A leader's stream to one follower.
+/// The leader's state for a replication stream to one follower.
 #[derive(Debug)]
 pub(super) struct Sending {
-    /// The follower's process.
+    /// Identifies the follower's process, which changes when that broker restarts.
     run: u64,
     window: Window<()>,
-    /// The follower's latest report.
+    /// The follower's latest progress report.
     spec: ReadSpec,
 }
 
 impl World {
-    /// Sends the follower's report. Returns `false` if the follower must fetch instead.
+    /// Sends the follower's progress report to its leader. Returns `false` if the follower cannot
+    /// stream, and must fetch instead.
     pub(super) fn report_now(&mut self, broker: BrokerId, number: PartitionNumber) -> bool {
         let Some(hosted) = self.hosted(broker, number).filter(|_| self.plan.streams) else {
             return false;
@@ -61,7 +63,8 @@ impl World {
                     return true;
                 }
             }
-            // A stream starts at the log end, so the log must be flushed first.
+            // The first progress report tells the leader where to start sending, and must name the
+            // log end. It can name only stored records, so wait until the log is flushed.
             _ if replica.partition.next_step(now) == FollowerStep::Nothing => return true,
             _ => {
                 let last_frame = elapsed;
@@ -97,7 +100,8 @@ impl World {
         true
     }
 
-    /// Counts a report at the leader, and answers it with a frame if the window has room.
+    /// Handles a follower's progress report at the leader, and sends a response if the send window
+    /// has room.
     pub(super) fn take_report(
         &mut self,
         (leader, number): (BrokerId, PartitionNumber),
@@ -121,7 +125,8 @@ impl World {
             Reported::Ended => return,
         };
         drop(replica);
-        // The read for the next frame meets the same error.
+        // An error can be ignored here. The read for the next response fails in the same way, and
+        // ends the stream.
         let _ = self.with_partition(leader, number, |it, now, fx| {
             it.on_report(&ReadSpec { cursor, ..spec }, now, fx)
         });
@@ -139,7 +144,7 @@ impl World {
         }
     }
 
-    /// Sends frames until the follower has been sent everything, or the window is full.
+    /// Streams responses until the follower has been sent all records, or the send window is full.
     fn send_frames(&mut self, leader: BrokerId, number: PartitionNumber, follower: BrokerId) {
         while let Some(hosted) = self.hosted(leader, number) {
             let next = |stream: &Sending| Some((stream.window.next(&())?, stream.spec, stream.run));
@@ -176,7 +181,8 @@ impl World {
         }
     }
 
-    /// Applies a frame at the follower. `fetched` is `None` if the leader has ended the stream.
+    /// Applies a streamed response at the follower. `fetched` is `None` if the leader has ended the
+    /// stream.
     pub(super) fn take_frame(
         &mut self,
         broker: BrokerId,
@@ -198,7 +204,9 @@ impl World {
         self.with_partition(broker, number, |it, now, fx| match fetched {
             Some(fetched) => {
                 it.on_frame(ticket, fetched, now, fx);
-                // Every report is answered with a frame, so only stored records cause a report.
+                // The leader answers every progress report with a response, so reporting after
+                // every response would loop forever. Wake the fetcher only if records were stored,
+                // or if the response left a gap.
                 let log = it.log_view();
                 let is_stored = fx.appended && fx.journal_frame.is_none() && !fx.log_dirty;
                 fx.fetcher_ready &= is_stored || log.log_end < ticket.offset;
