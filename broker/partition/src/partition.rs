@@ -440,8 +440,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Notes that this broker can reach neither the active controller nor `brokers`. Does nothing
-    /// unless this replica is the leader.
+    /// Tells the partition that this broker can reach neither the active controller nor `brokers`.
+    /// Does nothing unless this replica is the leader.
     pub fn on_unreachable(&mut self, brokers: &Replicas, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.on_unreachable(brokers, now.monotonic);

@@ -45,7 +45,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Returns the ticket of a frame that the leader read from `offset` for `stream`.
+    /// Returns the ticket for records that the leader streamed without a request. `offset` is where
+    /// the leader began reading them.
     #[must_use]
     pub fn of_frame(stream: StreamId, offset: Offset) -> Self {
         Self {
@@ -57,7 +58,7 @@ impl Ticket {
         }
     }
 
-    /// Returns the stream that a report or a frame with this ticket belongs to.
+    /// Returns the id of the replication stream that this ticket belongs to.
     #[must_use]
     pub fn stream(&self) -> StreamId {
         StreamId {
@@ -318,9 +319,12 @@ impl Follower {
         }
     }
 
-    /// Returns the report that starts or continues this follower's stream. It has the form of a
-    /// fetch from the end of the stored records, which may be before the log end. Returns `None`
-    /// until a fetch has shown that the log continues the leader's.
+    /// Returns the progress report that starts or continues streaming from the leader. The report
+    /// has the form of a fetch. Its offset is the end of the stored records, which is before the
+    /// log end while a required flush is pending.
+    ///
+    /// Returns `None` until an ordinary fetch has succeeded, which shows that this log has not
+    /// diverged from the leader's.
     #[must_use]
     pub fn next_report(&self, log: &LogView, durability: Durability) -> Option<FollowerStep> {
         let offset = match Self::awaits_flush(log, durability) {
@@ -338,8 +342,9 @@ impl Follower {
         })
     }
 
-    /// Ends the stream that `ticket` names, if it is the current one. Its remaining frames are then
-    /// stale, and the next stream can start only after another fetch.
+    /// Ends the current stream, unless `ticket` belongs to an earlier one. Responses that still
+    /// arrive for the ended stream are ignored. A new stream can start only after a successful
+    /// fetch.
     pub fn end_stream(&mut self, ticket: &Ticket) {
         if ticket.leader_epoch == self.leader_epoch && ticket.generation == self.generation {
             self.generation += 1;
@@ -425,8 +430,9 @@ impl Follower {
         self.history = History::Same;
     }
 
-    /// Notes that the log is discarded, because it lacks tombstones or markers that the leader has
-    /// removed: it has [missed a purge](crate::history::Source).
+    /// Invalidates the requests in flight, because the log is being discarded. The log never
+    /// received some tombstones or transaction markers that the leader has since removed: it has
+    /// [missed a purge](crate::history::Source).
     pub fn on_outdated(&mut self) {
         self.generation += 1;
     }

@@ -1,4 +1,5 @@
-//! The leader's record of one follower's progress, derived from its fetches and reports.
+//! The leader's record of one follower's progress, derived from the follower's fetches or, while it
+//! streams, from its progress reports.
 //!
 //! Invariant: only fetches in the current leader epoch count. A new leader epoch or a new
 //! incarnation of the follower resets the progress.
@@ -24,8 +25,8 @@ pub struct FollowerProgress {
     kept_up: bool,
 }
 
-/// The leader's log end at an earlier fetch, taken before reading any records. A follower that
-/// reaches this offset was caught up at that time.
+/// An offset for the follower to reach: the leader's log end at the time `at` of an earlier fetch.
+/// Once the follower reaches this offset, it counts as having been caught up at `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Target {
     at: Monotonic,
@@ -78,8 +79,8 @@ impl FollowerProgress {
         self.last_fetch
     }
 
-    /// Returns whether the follower's last fetch offset had reached the log end that the leader had
-    /// at an earlier fetch of the follower.
+    /// Returns whether the follower's latest fetch showed that it has all the records that the
+    /// leader had at the time of an earlier fetch.
     #[must_use]
     pub fn kept_up(&self) -> bool {
         self.kept_up
@@ -91,15 +92,16 @@ impl FollowerProgress {
         self.last_caught_up
     }
 
-    /// Records a fetch or a report, which confirms that the follower has all offsets before
-    /// `fetch.from`.
+    /// Records a fetch, or a streaming follower's progress report. Either one confirms that the
+    /// follower has all offsets before `fetch.from`.
     pub(crate) fn on_fetch(&mut self, now: Monotonic, fetch: &FollowerFetch) {
         let (from, leader_end) = (fetch.from, fetch.leader_end);
         if fetch.broker_epoch > self.broker_epoch {
             self.restart(fetch.broker_epoch);
         }
-        // Reports and fetches use different connections, so an old report can arrive after a newer
-        // fetch. Such a report comes from before a restart, or would lower the progress.
+        // Progress reports (which have a `cursor`) and fetches use different connections, so an old
+        // report can arrive after a newer fetch. Ignore a report that predates the follower's
+        // restart, or that would lower its recorded progress.
         let is_old = fetch.broker_epoch < self.broker_epoch || Some(from) < self.log_end;
         if fetch.cursor.is_some() && is_old {
             return;
@@ -117,9 +119,10 @@ impl FollowerProgress {
         }
     }
 
-    /// Returns whether the records up to the target have been streamed but not reported yet. The
-    /// target must then stay: a streaming follower reports many times per round trip, and would
-    /// never reach a target that moved with each report.
+    /// Returns whether the leader has streamed all records up to the offset in `self.target`, but
+    /// the follower has not yet reported them as stored. The caller then leaves `self.target`
+    /// unchanged. A streaming follower is always a round trip behind a busy leader, so it would
+    /// never reach a target that was reset to the leader's log end at every progress report.
     #[cfg_attr(feature = "mutations", without(StreamingFollowersLeave => false))]
     fn is_target_in_flight(&self, fetch: &FollowerFetch) -> bool {
         let (Some(target), Some(cursor)) = (self.target, fetch.cursor) else {
@@ -203,7 +206,9 @@ mod tests {
     /// The leader appends ten records a second, and the follower reports every second.
     #[test]
     fn a_streaming_follower_is_caught_up_while_it_stores_all_that_the_leader_had() {
-        // Each row gives the follower's stored end and its stream's cursor for a leader's log end.
+        // Columns: the case's name; a function from the leader's log end to the offsets up to which
+        // the follower has stored and has been sent records; whether the follower counts as caught
+        // up.
         type Row = (&'static str, fn(i64) -> (i64, i64), bool);
         let rows: [Row; 5] = [
             ("three seconds away", |end| (end - 30, end), true),

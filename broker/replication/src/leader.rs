@@ -44,7 +44,8 @@ pub struct Step {
     pub proposal: Option<IsrProposal>,
 }
 
-/// A follower's fetch or report, already checked to be in range and not diverging.
+/// A follower's fetch, or a streaming follower's progress report. The caller has checked that its
+/// offset is in range and that the follower's log has not diverged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
     pub broker: BrokerId,
@@ -55,7 +56,8 @@ pub struct FollowerFetch {
     pub from: Offset,
     /// The leader's log end, taken before anything was read for this fetch.
     pub leader_end: Offset,
-    /// For a report, how far the follower's stream has been sent. `None` for a fetch.
+    /// For a streaming follower's progress report, the next offset that the leader will send to
+    /// that follower. `None` for a fetch.
     pub cursor: Option<Offset>,
 }
 
@@ -235,8 +237,9 @@ impl Leader {
         self.settings.effective_min_isr(self.replication_factor)
     }
 
-    /// Returns whether `follower` may be slowed down: no write waits for the follower, and the
-    /// partition has a second copy and takes writes without this follower.
+    /// Returns whether `follower`'s catch-up may be slowed down. It may if no write waits for this
+    /// follower, and if the partition has a second copy and can accept writes without this
+    /// follower.
     #[must_use]
     pub fn may_pace(&self, follower: BrokerId, now: Monotonic) -> bool {
         let progress = self.followers.get(&follower);

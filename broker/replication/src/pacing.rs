@@ -21,8 +21,9 @@ const PERIOD_MS: i64 = 1_000;
 /// In one of every `PROBE_EVERY` periods, background work runs for only the minimum time, so that
 /// the latency of undisturbed writes can be measured.
 const PROBE_EVERY: i64 = 8;
-/// A write counts as undisturbed by background work only if its midpoint is after this percentage of
-/// a period. Between distant brokers, the midpoint is when the followers' disks do their part.
+/// A write counts as undisturbed by background work only if at least this percentage of the period
+/// has passed halfway through the write. The halfway point is used because, between distant
+/// brokers, that is when the followers write the records to their disks.
 const UNDISTURBED_FROM: u8 = 75;
 /// The time that background I/O in flight is given to finish once a pause begins, as a percentage
 /// of a period.
@@ -98,7 +99,8 @@ fn phase(at: Timestamp) -> u8 {
     (at.0.rem_euclid(PERIOD_MS) * 100 / PERIOD_MS) as u8
 }
 
-/// Whether a write fell into the pause of a period in which background work had `share`.
+/// Whether a write ran while background work was paused. `share` is the part of the write's period
+/// in which background work was allowed to run.
 fn is_undisturbed(began: Timestamp, took: Duration, share: Share) -> bool {
     let midpoint = Timestamp(began.0.saturating_add((took / 2).as_millis() as i64));
     share.0 + DRAIN <= phase(began).min(UNDISTURBED_FROM)
@@ -142,7 +144,8 @@ impl Latency {
 pub struct DiskPacer {
     period: i64,
     share: Share,
-    /// The share that applied in the period before, for writes that began in it.
+    /// Background work's share of the previous period. It is needed to classify writes that began
+    /// in that period and end in the current one.
     previous_share: Share,
     last_write: Option<Monotonic>,
     disturbed: Latency,

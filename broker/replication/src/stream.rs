@@ -1,19 +1,21 @@
-//! The leader's side of streamed replication: what it has sent to one fetcher, and whether it may
-//! send more.
+//! The leader's flow control for streamed replication. The leader sends Fetch responses ("frames")
+//! without waiting for requests, and the follower sends progress reports that say what it has
+//! stored. This module tracks what has been sent to one fetcher, and decides whether to send more.
 //!
-//! Invariant: a cursor only says where to read next. A follower's progress comes from its reports
-//! alone.
+//! Invariant: a partition's cursor (the next offset to send) only says where to read next. The
+//! leader takes the follower's progress from the progress reports alone.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
-/// The rate, in bytes per second, at which a window lets a link run: 10 Gbit/s, about the most that
-/// one TCP connection carries.
+/// The bandwidth that the send window is sized for, in bytes per second. It is 10 Gbit/s, about the
+/// most that one TCP connection carries.
 const LINK_RATE: f64 = 1.25e9;
 
-/// Returns the window for a link with this round trip time. On a short link it is little more than
+/// Returns the size of the send window: how many bytes the leader may send beyond those that the
+/// follower has reported as stored. With a short round trip, the size is little more than
 /// `partition_max_bytes`, because more unflushed data would only make the follower's syncs longer.
 #[must_use]
 pub fn window_bytes(
@@ -26,8 +28,9 @@ pub fn window_bytes(
     wanted.min(response_max_bytes.saturating_mul(2)).max(1)
 }
 
-/// Identifies a partition's stream. The id changes with the leader epoch, and whenever the follower
-/// truncates its log or rejects a frame. The follower ignores frames with another id.
+/// Identifies a partition's replication stream. The id changes with the leader epoch, and whenever
+/// the follower truncates its log or rejects a streamed response. The follower ignores streamed
+/// responses that do not have the current id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamId {
     pub leader_epoch: LeaderEpoch,
@@ -35,32 +38,35 @@ pub struct StreamId {
     pub generation: u64,
 }
 
-/// What a follower reports about one partition.
+/// A streaming follower's progress report for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
     pub stream: StreamId,
     /// The follower has stored all records before this offset. A new stream starts here.
     pub stored_end: Offset,
-    /// Whether the leader may send more records before the previous ones are reported. A throttled
-    /// or paced follower turns this off, and slows the leader down by delaying its reports.
+    /// Whether the leader may send more records before the follower has reported the previous ones
+    /// as stored. A follower that must be slowed down turns this off. It can then limit the
+    /// leader's rate by delaying its progress reports.
     pub is_pipelined: bool,
 }
 
-/// How a report relates to the partition's stream.
+/// How a follower's progress report relates to the partition's replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reported {
     /// The report starts a new stream.
     Started,
-    /// The report belongs to the running stream, which has been sent up to `cursor`.
+    /// The report belongs to the running stream. `cursor` is the next offset to send.
     Running { cursor: Offset },
     /// The leader has ended the report's stream, so the report must be ignored.
     Ended,
 }
 
-/// The streams of one connection, by partition `K`, and the bytes that they have in flight.
+/// The send window of one connection to a follower. For each partition, identified by `K`, it
+/// tracks the next offset to send and the bytes that the follower has not yet reported as stored.
 ///
-/// Even if the window is full, a partition whose frames have all been reported may be sent one
-/// more, as it would without streaming. So a partition on a stalled disk cannot block the others.
+/// Even if the window is full, the leader may send one more response for a partition that has
+/// nothing in flight, as it would for an ordinary fetch. So a partition on a stalled disk cannot
+/// block the others by filling the window.
 #[derive(Debug)]
 pub struct Window<K> {
     limit: usize,
@@ -74,9 +80,11 @@ struct Stream {
     /// The next offset to send, or `None` once the leader has ended the stream.
     cursor: Option<Offset>,
     is_pipelined: bool,
-    /// The end offset and size of each frame that the follower has not reported as stored.
+    /// The end offset and the size in bytes of each response that was sent for this partition, and
+    /// that the follower has not yet reported as stored.
     unreported: VecDeque<(Offset, usize)>,
-    /// Whether a frame, even one without records, has been sent since the last report.
+    /// Whether a response for this partition, even one without records, has been sent since the
+    /// follower's last progress report for it.
     awaits_report: bool,
 }
 
@@ -100,7 +108,8 @@ impl<K: Ord> Window<K> {
         self.in_flight
     }
 
-    /// Frees the part of the window that `report` covers, or starts the stream that it names.
+    /// Handles a follower's progress report. The records that the follower has stored no longer
+    /// count as in flight. If the report has a new stream id, a new stream starts instead.
     pub fn on_report(&mut self, partition: K, report: Report) -> Reported {
         let known = self.streams.get_mut(&partition);
         let Some(stream) = known.filter(|stream| stream.id == report.stream) else {
@@ -125,8 +134,8 @@ impl<K: Ord> Window<K> {
             .map_or(Reported::Ended, |cursor| Reported::Running { cursor })
     }
 
-    /// Returns the partition's stream and the offset to send next. Returns `None` if the stream has
-    /// ended, or must wait for a report.
+    /// Returns the partition's stream id and the next offset to send. Returns `None` if the stream
+    /// has ended, or if nothing may be sent until the follower's next progress report.
     #[must_use]
     pub fn next(&self, partition: &K) -> Option<(StreamId, Offset)> {
         let stream = self.streams.get(partition)?;
@@ -136,7 +145,7 @@ impl<K: Ord> Window<K> {
         (is_reported || has_room).then_some((stream.id, cursor))
     }
 
-    /// Moves the partition's cursor to `end`, after a frame with `bytes` of its records.
+    /// Records that the leader has sent `bytes` of the partition's records, up to offset `end`.
     pub fn on_sent(&mut self, partition: &K, end: Offset, bytes: usize) {
         let Some(stream) = self.streams.get_mut(partition) else {
             return;
@@ -149,8 +158,8 @@ impl<K: Ord> Window<K> {
         }
     }
 
-    /// Ends the partition's stream after an error. Its id is remembered, so that the reports that
-    /// are still on their way do not start it again.
+    /// Ends the partition's stream after an error. The stream's id is remembered, so that progress
+    /// reports that are still in transit are not mistaken for the start of a new stream.
     pub fn end(&mut self, partition: &K) {
         if let Some(stream) = self.streams.get_mut(partition) {
             stream.cursor = None;
@@ -173,11 +182,12 @@ mod tests {
     /// An event for partition `a` or `b`, whose records have 10 bytes each.
     #[derive(Clone, Copy, Debug)]
     enum Event {
-        /// A report with its generation and stored end.
+        /// The follower reports its progress. The fields are the partition, the stream's
+        /// generation, and the end offset of the stored records.
         Stored(char, u64, i64),
-        /// The same from a follower that is throttled.
+        /// Like `Stored`, but from a throttled follower, which turns `is_pipelined` off.
         Throttled(char, u64, i64),
-        /// A frame up to this offset.
+        /// The leader sends the partition's records up to this offset.
         Sent(char, i64),
         End(char),
         Forget(char),
@@ -209,8 +219,9 @@ mod tests {
     #[test]
     fn what_the_leader_may_send_next() {
         use Event::{End, Forget, Sent, Stored, Throttled};
-        // Both streams start at offset 0, and the window has 100 bytes. Each row gives the events,
-        // the next offsets of `a` and `b`, and the bytes in flight.
+        // Both partitions start at offset 0, and the send window is 100 bytes. Columns: the case's
+        // name, the events, the expected next offsets to send for `a` and `b` (`None` if nothing
+        // may be sent), and the expected bytes in flight.
         type Row = (&'static str, &'static [Event], [Option<i64>; 2], usize);
         #[rustfmt::skip]
         let rows: &[Row] = &[

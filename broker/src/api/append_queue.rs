@@ -1,4 +1,5 @@
-//! Lets a connection's transactional Produce requests wait for the coordinator at the same time
+//! Lets several transactional Produce requests of one connection wait concurrently for the
+//! transaction coordinator to verify their partitions, and still append in order
 //! (docs/adr/0061-transactions-and-timers-at-a-distance.md).
 //!
 //! Invariant: a queued request appends only after the request before it has finished appending. Any
@@ -13,8 +14,8 @@ use tokio::sync::{OnceCell, Semaphore, oneshot};
 
 use crate::coordinators::transactions::verifier::{IdVerifier, Verdicts, VerifyMode};
 
-/// The most calls to the coordinator that one connection has in flight. Requests that arrive while
-/// all are in use share the next call.
+/// The most verification requests that one client connection may have in flight to the transaction
+/// coordinator. Produce requests that arrive at this limit share the next verification request.
 const MAX_CALLS: usize = 4;
 
 /// The transactional Produce requests of one connection that have not finished appending.
@@ -29,19 +30,22 @@ struct State {
     last: Option<Predecessor>,
     /// The partitions whose verification has been requested since the queue was last empty.
     requested: Partitions,
-    /// The newest call, which takes more partitions until it is sent.
+    /// The newest verification request for the coordinator. Later Produce requests can add their
+    /// partitions to it until it is sent.
     newest: Weak<Call>,
 }
 
-/// The last request in the queue, as seen by the request that follows it.
+/// A handle with which a Produce request waits until the request ahead of it in the queue has
+/// finished appending.
 #[derive(Debug)]
 pub struct Predecessor(oneshot::Receiver<()>);
 
-/// A request's place in the queue.
+/// A Produce request's place in the queue. The next request waits until [`Place::leave`] is called.
 #[derive(Debug)]
 pub struct Place(oneshot::Sender<()>);
 
-/// One request to the transaction coordinator, which several Produce requests may share.
+/// One verification request to the transaction coordinator, which several Produce requests may
+/// share.
 #[derive(Debug)]
 pub struct Call {
     verifier: IdVerifier,
@@ -67,8 +71,9 @@ impl Default for AppendQueue {
 }
 
 impl AppendQueue {
-    /// Returns the request that a new one must wait for, or `None` if the queue is empty. The
-    /// caller must either wait for it or [`Self::join`] the queue.
+    /// Takes the handle for waiting on the last queued request, or returns `None` if the queue is
+    /// empty. The queue then no longer tracks that request, so the caller must either wait on the
+    /// handle at once, or [`Self::join`] the queue as its new last request.
     pub fn take_last(&self) -> Option<Predecessor> {
         let mut state = self.state.lock();
         let mut last = state.last.take()?;
@@ -100,8 +105,12 @@ impl AppendQueue {
         (state.requested.get(topic)).is_some_and(|it| it.contains(&index))
     }
 
-    /// Returns a call that will verify `partitions`. Their guards must have been taken. A call that
-    /// has been sent is never joined, because its answer could predate those guards.
+    /// Returns a verification request that covers `partitions`: the newest one if it is unsent and
+    /// for the same producer, or else a new one.
+    ///
+    /// The caller must already hold each partition's verification guard, which detects a
+    /// transaction that ends during the verification. A request that has been sent is never reused,
+    /// because the coordinator may have answered it before those guards were taken.
     pub fn request(
         &self,
         verifier: &IdVerifier,
@@ -131,7 +140,8 @@ impl AppendQueue {
         call
     }
 
-    /// Sends `call` unless another request already has, and waits for the coordinator's answer.
+    /// Sends the verification request `call` to the coordinator, unless another Produce request
+    /// that shares it has already done so. Then waits for the coordinator's answer.
     pub async fn verdicts<'a>(&self, call: &'a Call) -> &'a Verdicts {
         let send = async || {
             let _slot = self.calls.acquire().await;
@@ -153,7 +163,8 @@ impl Call {
         !contents.is_sent
     }
 
-    /// Keeps the partitions, because another request sends the call again if its sender times out.
+    /// Marks this verification request as sent, and returns a copy of its partitions. The original
+    /// list is kept: if the Produce request that sends it times out, another one sends it again.
     fn close(&self) -> Partitions {
         let mut contents = self.contents.lock();
         contents.is_sent = true;
@@ -162,8 +173,9 @@ impl Call {
 }
 
 impl Predecessor {
-    /// Waits until the request has finished appending. If it was cancelled, the connection is
-    /// closing, and this never returns, so that no later batch overtakes the cancelled one.
+    /// Waits until the preceding request has finished appending. Never returns if that request was
+    /// cancelled, so that no later batch overtakes the cancelled one. A request is cancelled only
+    /// when its connection is closing.
     pub async fn appended(self) {
         if self.0.await.is_err() {
             std::future::pending::<()>().await;

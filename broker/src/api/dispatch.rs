@@ -61,7 +61,8 @@ pub struct Session {
     connection: u64,
     pending_writes: Arc<PendingWrites>,
     refused_batches: Arc<RefusedBatches>,
-    /// Created by the first transactional Produce request.
+    /// Keeps this connection's transactional Produce requests in order while they wait for the
+    /// coordinator. The first such request creates the queue.
     append_queue: Option<Arc<AppendQueue>>,
     redirects: Arc<Redirects>,
     pause: Pause,
@@ -319,8 +320,9 @@ impl Service for Dispatch {
             Login::Sasl(login) => match login.route(&self.services, &frame) {
                 Route::Handler => {}
                 Route::Close(reason) => {
-                    // Count the request as refused only if the client has never logged in on this
-                    // connection. A client whose session has expired only needs to connect again.
+                    // Count the request as refused only if the client is not logged in: before its
+                    // first login, or in the middle of a re-authentication. An expired session is
+                    // not counted, because that client only needs to connect again.
                     if let Some(api) = api_of(&frame).filter(|_| login.limits().awaiting_login) {
                         session.listed.usage.refused(api, CLOSED, Some(reason));
                     }
@@ -396,7 +398,8 @@ impl Service for Dispatch {
         if !limits.awaiting_login {
             cx.meter = cx.start_meter(&session.pause, (&request, version), size, began);
         }
-        // With `acks=0`, an error must close the connection before the next request is handled.
+        // Transactional Produce requests may be queued, except with `acks=0`. There an error closes
+        // the connection, which must happen before the next request is handled.
         if matches!(&request, Request::Produce(it) if it.transactional_id.is_some() && it.acks != 0)
         {
             cx.append_queue = Some(Arc::clone(session.append_queue.get_or_insert_default()));

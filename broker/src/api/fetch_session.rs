@@ -66,8 +66,8 @@ pub struct Wanted {
     pub max_bytes: i32,
     /// Whether the follower says that its disk is full.
     pub is_full: bool,
-    /// For a streaming follower, its stream and how far that has been sent. `fetch_offset` is then
-    /// the offset that the follower last reported.
+    /// For a streaming follower, the id of its stream and the next offset to send. `fetch_offset`
+    /// is then the end of the records that the follower has reported as stored.
     pub cursor: Option<(StreamId, Offset)>,
 }
 

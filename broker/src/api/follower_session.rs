@@ -27,7 +27,7 @@ use kuorum_partition::ReadOutcome;
 #[derive(Debug, Default)]
 pub struct FollowerSessions(RwLock<HashMap<FetcherId, Mutex<Newest>>>);
 
-/// A fetcher's newest session, request and stream.
+/// The newest fetch session, Fetch request and replication stream of one follower's fetcher.
 #[derive(Debug, Default)]
 struct Newest {
     session: Option<Arc<FollowerSession>>,

@@ -1,11 +1,12 @@
 //! The leader's state for a connection on which it streams to one of a follower's fetchers.
 //!
-//! The fetcher sends *reports*: Fetch requests that have no response. A report lists the partitions
-//! whose stored end has changed. The leader sends *frames*: Fetch responses that continue each
-//! partition at its cursor. [`Window`] decides which partitions may be sent.
+//! The fetcher sends *progress reports*: Fetch requests that get no response. A report lists the
+//! partitions for which the follower has stored more records. The leader sends *frames*: Fetch
+//! responses that nobody requested, each of which continues where the previous one ended. The send
+//! window ([`Window`]) decides which partitions may be sent.
 //!
 //! Invariant: a partition with unsent records is either queued for reading or listed in `blocked`.
-//! Each report requeues the blocked partitions that may be sent again.
+//! Each progress report requeues the blocked partitions that may be sent again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,44 +22,50 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::api::fetch_session::{FetchPartitions, Limits, PartitionKey, PendingFetch, Wanted};
 use crate::replicas::parked_fetch::ParkedFetch;
 
-/// The least time between two frames while the first is unreported. Without it, a busy leader would
-/// send a frame for every append. The journal spaces its commits by the same time.
+/// The minimum time between two streamed responses, unless the follower has reported all earlier
+/// records as stored. Without it, a busy leader would send a response for every append. The storage
+/// journal leaves the same time between its commits.
 const MIN_SPACING: Duration = Duration::from_millis(1);
 
-/// A follower reports at least once per fetch wait. If a report is this much later, the leader sends
-/// nothing until it arrives, so that frames do not pile up before a paused follower or a slow link.
+/// How late a follower's progress report may be before the leader stops sending. A report is due at
+/// least once per `replica.fetch.wait.max.ms`. Stopping keeps responses from piling up when the
+/// follower is paused or its link is slow.
 const REPORT_GRACE: Duration = Duration::from_secs(1);
 
-/// How long the leader then waits for the report before it closes the connection.
+/// How long the leader waits for an overdue progress report before it closes the connection.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The streams of one connection.
+/// The leader's state for streaming records to a follower over one connection.
 #[derive(Debug)]
 pub struct FollowerStream {
-    /// The number of the connection.
+    /// Identifies the connection that carries this stream.
     pub connection: u64,
     /// Tracks which partitions have changed and need to be read.
     pub parked: Arc<ParkedFetch>,
-    /// Notified when a report leaves nothing in flight.
+    /// Notified when the follower has reported all sent records as stored.
     drained: Notify,
-    /// Notified by each report.
+    /// Notified whenever a progress report arrives from the follower.
     reported: Notify,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Each partition's latest report, with the high watermark that was last sent.
+    /// For each partition, the follower's latest progress report, and the high watermark that the
+    /// leader last sent to the follower.
     partitions: FetchPartitions,
-    /// The cursors, by position in `partitions`.
+    /// The send window, which has each partition's next offset to send. Its keys are the
+    /// partitions' indexes in `partitions`.
     window: Window<usize>,
-    /// The positions that must be read again after a report.
+    /// The partitions that cannot be sent until a progress report arrives, as indexes in
+    /// `partitions`.
     blocked: BTreeSet<usize>,
-    /// Results without records, which are sent with the next frame.
+    /// Read results that have no records, such as a new high watermark. They are sent with the next
+    /// response. The keys are indexes in `partitions`.
     notes: BTreeMap<usize, (PendingFetch, ReadOutcome)>,
     limits: Limits,
     last_report: Instant,
-    /// The time on the follower's clock at which it sent the last report, in microseconds.
+    /// The time on the follower's clock at which it sent its last progress report, in microseconds.
     report_time_us: i64,
     last_frame: Instant,
 }
@@ -66,7 +73,7 @@ struct State {
 impl FollowerStream {
     pub fn new(connection: u64, limits: Limits) -> Self {
         let partitions = FetchPartitions::default();
-        // In the metrics, a stream counts as a waiting fetch between its frames too.
+        // The metrics count a stream as one waiting fetch, even between two of its responses.
         partitions.parked.request_began();
         Self {
             connection,
@@ -86,12 +93,13 @@ impl FollowerStream {
         }
     }
 
-    /// Returns the limits of the next frame.
+    /// Returns the size and wait limits for the next streamed response.
     pub fn limits(&self) -> Limits {
         self.state.lock().limits
     }
 
-    /// Waits for a report if one is overdue. Returns `false` after [`REPORT_TIMEOUT`].
+    /// If the follower's progress report is overdue, waits for it. Returns `false` if the report
+    /// does not arrive within [`REPORT_TIMEOUT`].
     pub async fn await_overdue_report(&self) -> bool {
         let reported = self.reported.notified();
         let is_overdue = {
@@ -107,15 +115,17 @@ impl FollowerStream {
         has_reported
     }
 
-    /// Returns the `stream_time_us` of a frame that is sent now.
+    /// Returns the `stream_time_us` for a response that is sent now: the follower's timestamp from
+    /// its last progress report, plus the time since that report arrived.
     pub fn frame_time_us(&self) -> i64 {
         let state = self.state.lock();
         let since_report = state.last_report.elapsed().as_micros() as i64;
         state.report_time_us.saturating_add(since_report)
     }
 
-    /// Applies one request, and returns the reports that may count as progress, each with its
-    /// partition's position. Returns `None` if the connection has too many partitions.
+    /// Applies a follower's progress reports from one request, and drops the `forgotten`
+    /// partitions. Returns each reported partition with its index in `partitions`, except those
+    /// whose streams have ended. Returns `None` if the connection has too many partitions.
     pub fn on_reports(
         &self,
         (limits, window_bytes, time_us): (Limits, usize, i64),
@@ -150,8 +160,9 @@ impl FollowerStream {
                         wanted.high_watermark = known.high_watermark;
                         known.clone_from(&wanted);
                     }
-                    // Read the partition again for the next frame. A follower outside the ISR then
-                    // gets an entry and reports again, and only a report can make it join.
+                    // Read the partition again for the next response, even if it has not changed. A
+                    // follower can join the ISR only when it reports its progress. So a follower
+                    // outside the ISR must keep getting results, each of which triggers a report.
                     self.parked.mark(position);
                     cursor
                 }
@@ -170,8 +181,9 @@ impl FollowerStream {
         Some(current)
     }
 
-    /// Waits until the next frame may be read: when the last frame has been reported, or when a
-    /// partition has changed and [`MIN_SPACING`] has passed, or at `deadline`.
+    /// Delays the next streamed response, so that a busy leader does not send one for every append.
+    /// Returns as soon as the follower has reported all sent records as stored, or a partition has
+    /// changed and [`MIN_SPACING`] has passed since the last response, or `deadline` is reached.
     pub async fn await_spacing(&self, deadline: Instant) {
         let drained = self.drained.notified();
         let (in_flight, until) = {
@@ -181,8 +193,8 @@ impl FollowerStream {
         if in_flight == 0 {
             return;
         }
-        // Wait for a change before starting the short timer. A single write is usually reported
-        // first, and then needs no timer.
+        // Start the `MIN_SPACING` timer only once a partition has changed. If writes are
+        // infrequent, the follower's progress report arrives first, and no such timer is needed.
         let spaced = async {
             if timeout_at(deadline, self.parked.woken()).await.is_ok() && Instant::now() < until {
                 tokio::time::sleep_until(until).await;
@@ -195,8 +207,8 @@ impl FollowerStream {
         }
     }
 
-    /// Returns the partitions that have changed and that the window has room for, with their
-    /// cursors. See [`FetchPartitions::take_due`].
+    /// Returns the partitions that have changed and that the send window has room for, each with
+    /// its next offset to send. See [`FetchPartitions::take_due`].
     pub fn take_due(&self) -> Vec<PendingFetch> {
         let state = &mut *self.state.lock();
         let mut due = state.partitions.take_due();
@@ -210,15 +222,19 @@ impl FollowerStream {
         due
     }
 
-    /// Stores a result that has no records, such as a new high watermark, for the next frame.
+    /// Saves a read result that has no records, such as a new high watermark, to be sent with the
+    /// next response.
     pub fn note(&self, pending: PendingFetch, outcome: ReadOutcome) {
         let notes = &mut self.state.lock().notes;
         notes.insert(pending.position, (pending, outcome));
     }
 
-    /// Returns the entries of a frame, which are `answers` and the notes, and moves the cursors past
-    /// them. `outcome` returns `None` for an error, which ends that partition's stream. An answer
-    /// for a stream that the follower has meanwhile replaced is left out.
+    /// Returns the per-partition results for the next streamed response, and records them as sent.
+    /// The results are `answers`, plus those saved by [`Self::note`]. A result is left out if the
+    /// follower has meanwhile dropped or restarted that partition's stream.
+    ///
+    /// The `outcome` function returns `None` if an answer is an error. The error is sent, and ends
+    /// that partition's stream.
     pub fn finish_frame<A: From<ReadOutcome>>(
         &self,
         answers: Vec<(PendingFetch, A)>,
@@ -251,7 +267,8 @@ impl FollowerStream {
 }
 
 impl State {
-    /// Notes that a frame carries `outcome`, which was read from offset `start`.
+    /// Records that `outcome`, read from offset `start`, is being sent to the follower. `position`
+    /// is the partition's index in `partitions`.
     fn advance(&mut self, position: usize, start: Offset, outcome: &ReadOutcome) {
         let end = outcome.next_offset(start);
         self.window.on_sent(&position, end, outcome.size());
@@ -260,14 +277,16 @@ impl State {
         }
         let has_more = end < outcome.readable_until;
         if outcome.size() > 0 {
-            // Only the first partition of a frame is sure to get records, so take turns.
+            // A response's size is limited, so only its first partition is sure to get records.
+            // Move this partition to the back, so that the others get their turn.
             self.partitions.move_to_end(position);
             if has_more {
                 self.partitions.parked.wake(position);
             }
         } else if has_more {
-            // A throttle, a full disk or the frame's size limit kept the records out. Wait for a
-            // report, because reading again at once could spin.
+            // The partition has unsent records, but the read returned none, because of a throttle,
+            // a full disk or the response's size limit. Wait for the follower's next progress
+            // report, because reading again at once could become a busy loop.
             self.blocked.insert(position);
         }
     }

@@ -28,7 +28,8 @@ pub enum Reply<R> {
     /// A response that a future will produce later. The handler has finished the work that must
     /// happen in request order, so the connection may start on its next request meanwhile.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
-    /// Responses until the connection closes. Each call returns the future of the next one.
+    /// A stream of responses that lasts until the connection closes. Each call of the closure
+    /// returns a future for the next response.
     Frames(Box<dyn FnMut() -> Pin<Box<dyn Future<Output = Self> + Send>> + Send>),
     /// The client expects no response.
     Silent,

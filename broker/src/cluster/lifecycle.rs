@@ -50,7 +50,8 @@ const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
 const LAST_HANDOVER_TIME: Duration = Duration::from_secs(1);
 /// Controlled shutdown is abandoned once no active controller has responded for this long.
 const SHUTDOWN_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
-/// If a session stream breaks after at least this long, the active controller is tried first.
+/// If the heartbeat connection to the active controller lasted at least this long before it broke,
+/// the broker reconnects to that controller first, instead of trying a standby.
 const STABLE_SESSION: Duration = Duration::from_secs(1);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -669,9 +670,12 @@ async fn hold_session(
     }
 }
 
-/// Returns the turn for [`ControllerClient::pick`] after a session stream has ended. An even turn
-/// picks the active controller. If only the connection broke, a detour to a distant standby would
-/// use up the time that this broker has to reconnect.
+/// Returns the attempt number (`turn`) to pass to [`ControllerClient::pick`] after the heartbeat
+/// connection has ended. An even number picks the active controller.
+///
+/// If a long-lived connection broke without the controller going silent, the result is even. The
+/// active controller is probably still there, and trying a distant standby first would use up the
+/// time that this broker has to reconnect before it is fenced.
 pub(super) fn turn_after_session(turn: usize, lasted: Duration, is_silent: bool) -> usize {
     match is_silent || lasted < STABLE_SESSION {
         true => turn + 1,

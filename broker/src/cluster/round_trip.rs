@@ -1,14 +1,16 @@
-//! Estimates the network's round trip to another node, for the timers that must allow for it.
+//! Estimates the network round trip time to another node, so that timeouts can be longer for
+//! distant nodes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The number of recent requests whose durations are kept.
 const SAMPLES: usize = 8;
-/// The largest estimate. Longer requests are more likely to show a fault than a distance.
+/// The upper limit of the estimate. A request that takes longer was more likely delayed by a fault
+/// than by the distance to the node.
 const MAX: Duration = Duration::from_millis(200);
-/// The round trips that a heartbeat may need beyond its own: two to open a TLS connection, and two
-/// while the controllers commit earlier decisions.
+/// How many extra round trips a heartbeat's timeout allows for: two to open a TLS connection, and
+/// two for the controllers to commit earlier metadata changes.
 const HEARTBEAT_EXTRA_ROUND_TRIPS: u32 = 4;
 
 /// The durations of the latest requests to one node.
@@ -24,14 +26,15 @@ impl RoundTrip {
         self.samples.push_front(took.min(MAX));
     }
 
-    /// Returns the duration of the fastest recent request, which waited least for anything but the
-    /// network.
+    /// Returns the estimated round trip time, which is the duration of the fastest recent request.
+    /// That request was the least delayed by other causes, such as load or slow disks.
     pub(crate) fn estimate(&self) -> Option<Duration> {
         self.samples.iter().copied().min()
     }
 
-    /// Returns how long to wait for a heartbeat's reply. On a short link that is about one
-    /// interval, which leaves time for two more attempts before the session expires.
+    /// Returns how long to wait for a heartbeat's reply. If the controller is nearby, the timeout
+    /// is about one heartbeat `interval`, which leaves time for two more attempts before the
+    /// broker's session expires.
     pub(super) fn heartbeat_timeout(&self, interval: Duration) -> Duration {
         interval + HEARTBEAT_EXTRA_ROUND_TRIPS * self.estimate().unwrap_or(MAX)
     }
@@ -44,7 +47,8 @@ mod tests {
     #[test]
     fn a_heartbeats_timeout_follows_the_fastest_recent_reply() {
         let ms = Duration::from_millis;
-        // Each row has the durations of the replies, and the timeout, in milliseconds.
+        // Columns: the case's name, how long each earlier request took, and the expected heartbeat
+        // timeout. Times are in milliseconds.
         let rows: [(&str, &[u64], u64); 6] = [
             ("no reply yet", &[], 1_300),
             ("a short link", &[1], 504),

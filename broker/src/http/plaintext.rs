@@ -17,10 +17,12 @@ use tokio::time::{Instant, timeout};
 use crate::api::services::BrokerServices;
 use crate::cluster::{ControllerClient, Membership, MetadataCache};
 
-/// How long the controllers may take to answer. It is shorter than a controller's timeout for the
-/// request that is held up meanwhile.
+/// How long to wait for the controllers to say whether plaintext is still needed. An incoming
+/// request, possibly from a controller, waits meanwhile. So this timeout must be shorter than the
+/// timeout of a controller's requests to brokers.
 const TIMEOUT: Duration = MIN_REQUEST_TIMEOUT;
-/// How long the controllers' answers are reused, which bounds the requests that a stranger causes.
+/// How long the controllers' answers are cached. The cache limits how many requests to the
+/// controllers an unauthenticated caller can trigger.
 const MAX_AGE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]

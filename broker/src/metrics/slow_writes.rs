@@ -15,8 +15,8 @@ use prometheus_client::registry::Registry;
 
 use super::metric_table;
 
-/// A Produce request that takes at least this long, beyond its round trips to other brokers, is
-/// slow.
+/// A Produce request counts as slow if it takes at least this long, after subtracting the time for
+/// its expected network round trips to other brokers.
 const SLOW_REQUEST: Duration = Duration::from_millis(50);
 
 /// A flush that takes at least this long is remembered as a possible cause.
@@ -24,9 +24,9 @@ const SLOW_FLUSH: Duration = Duration::from_millis(5);
 const MAX_FLUSHES: usize = 128;
 
 const PHASES: [&str; 4] = ["verification", "append", "flush", "replication"];
-/// The most round trips that each phase needs. A verification may wait for the previous
-/// transaction's markers (two), a write, and its own request. Replication may wait for the
-/// follower's next fetch.
+/// The most network round trips that each of the [`PHASES`] needs. Verification needs four: two for
+/// the previous transaction's markers, one for the coordinator's log write, and one for the
+/// verification request. Replication needs two, because it may wait for the follower's next fetch.
 const ROUND_TRIPS: [u32; 4] = [4, 0, 0, 2];
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -153,7 +153,9 @@ mod tests {
     fn round_trips_make_no_request_slow() {
         let began = Instant::now();
         let ms = Duration::from_millis;
-        // In milliseconds: verification, end of the append, and end of the request.
+        // Columns: the milliseconds spent on verification, the milliseconds until the append ended
+        // and until the request ended, and the phase that is blamed (`None` if the request is not
+        // slow).
         for row @ (verification, appended, ended, expected) in [
             (0, 1, 300, None),
             (600, 601, 900, None),

@@ -3,8 +3,8 @@
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
 //! This module sends the requests. A partition that the flusher is still syncing delays the others
-//! by `FLUSH_LINGER` at most. After a successful fetch, a partition moves to the `stream`, if the
-//! leader offers one.
+//! by `FLUSH_LINGER` at most. After a successful fetch, a partition switches to streamed
+//! replication (see `stream`), if the leader offers it.
 //!
 //! A broker with one disk gives each fetcher its own thread. While the disk is fast, the fetcher
 //! commits the journal itself, so that one wake-up carries a response from the socket to the disk
@@ -14,7 +14,7 @@
 //!            ┌── Fetch, held by the leader until any pending partition has a result
 //! one leader ┼── Fetch for partitions that became ready meanwhile; releases the held one
 //!            ├── OffsetForLeaderEpoch, never held
-//!            └── the stream: frames from the leader, reports from the follower
+//!            └── the stream: responses pushed by the leader, progress reports from the follower
 //! ```
 
 mod appender;
@@ -87,8 +87,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection that was unused for this long is replaced, because a firewall may have dropped it
 /// silently.
 const MAX_IDLE: Duration = Duration::from_secs(60);
-/// While a fetcher streams, it sends an empty request this often on a second connection. After an
-/// election, it can then ask the new leader for its epochs without connecting first.
+/// While a fetcher streams, it keeps a second connection to the leader open by sending an empty
+/// request this often. After an election, the fetcher can then send OffsetForLeaderEpoch to that
+/// broker without connecting first.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of partitions in one OffsetForLeaderEpoch request.
 const MAX_EPOCH_PARTITIONS: usize = 4000;
@@ -149,7 +150,8 @@ struct RequestedPartition {
     step: FollowerStep,
     /// The last high watermark that the partition received from the leader.
     high_watermark: Option<Offset>,
-    /// In a report, whether the leader may send more records before these are reported.
+    /// Used only in a streaming follower's progress report: whether the leader may send more
+    /// records before the follower has reported the previous ones as stored.
     is_pipelined: bool,
 }
 
@@ -171,7 +173,8 @@ enum LeaderResponse {
 /// The connections with lower indexes carry Fetch requests.
 const EPOCHS_LANE: usize = 2;
 const LANES: usize = EPOCHS_LANE + 1;
-/// The index that stands for the stream's connection in [`Reachability`].
+/// The index of the streaming connection in [`Reachability`]'s `in_flight` array. It follows the
+/// indexes of the ordinary connections.
 const STREAM_LANE: usize = LANES;
 
 /// One of a fetcher's connections to the leader. It has at most one request in flight.
@@ -226,7 +229,8 @@ struct LeaderFetcher {
 struct DueRequests {
     epochs: Vec<RequestedPartition>,
     fetches: Vec<RequestedPartition>,
-    /// The partitions that move to the stream, each with the ticket of its first report.
+    /// The partitions that switch from fetching to streaming, each with the `Ticket` that
+    /// identifies its new stream.
     streams: Vec<(Key, Ticket)>,
     /// The partitions that are flushing. Each wakes the fetcher when it is done.
     flushing: Vec<Arc<Hosted>>,
@@ -350,7 +354,8 @@ impl LeaderFetcher {
         look_again
     }
 
-    /// Returns how often all partitions are listed again, in a new session or in a report.
+    /// Returns how often the fetcher lists all its partitions to the leader again, either by
+    /// starting a new fetch session or, while streaming, in a progress report.
     fn session_age(&self) -> Duration {
         MAX_SESSION_AGE.min(self.limits.lag_time_max / 6)
     }
@@ -382,8 +387,9 @@ impl LeaderFetcher {
             let asked = RequestedPartition {
                 hosted: Arc::clone(hosted),
                 step,
-                // Hide the known high watermark, so that the leader responds even for an idle
-                // partition. The partition can move to the stream only after a response.
+                // A partition can switch to streaming only after a Fetch response for it. Omit the
+                // known high watermark, so that the leader responds at once even if the partition
+                // is idle.
                 high_watermark: high_watermark.filter(|_| !wants_stream),
                 is_pipelined: false,
             };
@@ -441,7 +447,8 @@ impl LeaderFetcher {
             let last_read = connection.watch().last_read();
             !connection.is_closed() && last_read.is_some_and(|at| at.elapsed() <= MAX_IDLE)
         };
-        // Borrow another lane's idle connection rather than wait for a new one.
+        // If this lane (connection slot) has no connection, take another lane's idle connection
+        // rather than wait for a new one.
         let idle = (lane..LANES).chain(0..lane);
         let connection = idle
             .filter_map(|lane| self.lanes[lane].connection.take())
@@ -508,7 +515,8 @@ impl LeaderFetcher {
         self.shared.fetches.lock().keep_earlier(is_awaited);
     }
 
-    /// Adapts the fetch size to a response or frame with `came` bytes that arrived after `took`.
+    /// Adapts the fetch size after a response, whether requested or streamed. `came` is the size of
+    /// its records in bytes, and `took` is how long the response took to arrive.
     fn measure(&mut self, came: usize, took: Duration) {
         let parked = self.limits.wait_max;
         if self.fetch_size.is_saturated_by(came, took, parked) {
@@ -635,7 +643,8 @@ fn open(fetches: &mut FetcherSession<Arc<Hosted>>, asked: &[RequestedPartition])
     fetches.session()
 }
 
-/// Returns how long pacing or a throttle delays the replica's next fetch or report.
+/// Returns how long the replica must delay its next fetch or progress report, because of a
+/// replication throttle or to leave the disks to producers.
 fn fetch_delay(hosted: &Hosted, now: Now) -> Option<Duration> {
     let pause = hosted.pacing.copy_pause(now);
     let is_throttled =

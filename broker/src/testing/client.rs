@@ -54,8 +54,8 @@ impl Client {
         self.send(version, request).await.await
     }
 
-    /// Handles a request up to the point at which the server would read the next one. Returns the
-    /// future of its response.
+    /// Starts handling a request, and returns once a real server would read the connection's next
+    /// request. The result is a future for the response.
     pub(crate) async fn send<Q: RequestMessage>(
         &mut self,
         version: i16,

@@ -238,7 +238,7 @@ impl Connection {
         lock(&self.shared.waiting).closed.is_some()
     }
 
-    /// Returns the time that the fastest call on this connection took.
+    /// Returns the shortest time between a request and its response on this connection.
     pub fn shortest_round_trip(&self) -> Option<Duration> {
         lock(&self.shared.waiting).shortest_round_trip
     }
@@ -505,15 +505,16 @@ impl Waiting {
     fn take_correlation_id(&mut self) -> i32 {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.checked_add(1).unwrap_or(0);
-        // Ids wrap around, so skip the one that the subscription still uses.
+        // Correlation ids wrap around, so skip the id that a running subscription still uses.
         match &self.subscriber {
             Some(subscriber) if subscriber.correlation_id == id => self.take_correlation_id(),
             _ => id,
         }
     }
 
-    /// Passes a response to its caller. Returns the subscriber instead if the response is one of
-    /// its frames. A response that arrives after its deadline has no caller and is dropped.
+    /// Passes a response to the caller that waits for it. If the response belongs to the
+    /// connection's subscription, returns it with the subscriber, for delivery. A response that
+    /// arrives after its deadline has no caller and is dropped.
     fn route(&mut self, frame: Bytes) -> Option<(Subscriber, Bytes)> {
         let correlation_id = frame.clone().get_i32();
         if let Some(caller) = self.callers.remove(&correlation_id) {

@@ -398,7 +398,8 @@ async fn handle_requests<S: Service, L: Accepting>(
                 Err(end @ End::Socket(_)) => return end,
                 Err(end) => break end,
             },
-            // Listed after the read, so that requests take priority over frames.
+            // This branch comes after the read branch, so that reading requests takes priority over
+            // sending streamed responses.
             ready = frames.next() => match send::<L>(ready, stream, config, login_deadline).await {
                 Ok(()) => continue,
                 Err(end) => return end,

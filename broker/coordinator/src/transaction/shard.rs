@@ -29,8 +29,9 @@ use crate::machine::{self, Machine, Write};
 pub use points::UnfinishedCommit;
 
 /// How long a request waits for the previous operation on its transactional id before it fails with
-/// CONCURRENT_TRANSACTIONS. Waiting here is faster than the client's backoff and retry, and markers
-/// take several round trips between distant brokers.
+/// CONCURRENT_TRANSACTIONS. Waiting here is faster than the client's backoff and retry. The wait is
+/// long because writing the previous transaction's markers takes several round trips, which are
+/// slow between distant brokers.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a request that adds a closed topic is delayed before it fails. The delay only slows the

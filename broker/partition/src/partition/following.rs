@@ -92,7 +92,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Applies a response or a frame that is known not to be stale.
+    /// Applies this partition's part of a Fetch response, whether requested or streamed. The caller
+    /// has checked that the response is not stale.
     pub(super) fn apply_fetched(
         &mut self,
         ticket: &Ticket,

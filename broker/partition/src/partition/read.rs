@@ -54,8 +54,9 @@ pub struct ReadSpec {
     pub reader: Reader,
     /// A follower may serve this consumer (KIP-392).
     pub from_follower: bool,
-    /// For a streaming follower, how far its stream has been sent. The read starts there, and does
-    /// not count as progress. `from` is then the offset that the follower last reported.
+    /// For a streaming follower, the next offset to send. The read then starts here instead of at
+    /// `from`, which is the end of the records that the follower has reported as stored. Such a
+    /// read does not update the follower's progress.
     pub cursor: Option<Offset>,
 }
 
@@ -98,8 +99,8 @@ pub struct ReadOutcome {
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
-    /// Set for a replica outside the ISR that lacks records. The caller limits the percentage of
-    /// time in which that follower may fetch to what the leader's disk can spare.
+    /// Set if the reader is a follower that is outside the ISR and lacks records. The caller uses
+    /// it to slow that follower down, so that catching up does not overload the leader's disk.
     pub catch_up: Option<CatchUp>,
     /// The consumer should read from this follower instead. `records` is empty then.
     pub read_replica: Option<BrokerId>,
@@ -137,7 +138,8 @@ impl ReadOutcome {
         self.next_offset(from) < self.readable_until
     }
 
-    /// Returns the offset after the records of a read from `from`.
+    /// Returns the offset that follows the returned records. `from` is the offset at which the read
+    /// started, and is the result if there are no records.
     pub fn next_offset(&self, from: Offset) -> Offset {
         let last = batches(&self.records).filter_map(Result::ok).last();
         let next = last.map_or(from, |batch| batch.next_offset());
@@ -311,7 +313,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
         if self.must_follower_load(spec) {
             return Err(match self.awaits_archive_rewind() {
-                // The archived end is beyond this log's end, so the follower must wait.
+                // The archive already has offsets beyond this log's end. Return a retriable error,
+                // so that the follower waits.
                 true => ReadError::UnknownLeaderEpoch,
                 false => ReadError::MovedToArchive { log_start },
             });
@@ -609,7 +612,7 @@ impl<D: Dir, T> Partition<D, T> {
         Ok((epoch < last || end < spec.from).then_some((epoch, end)))
     }
 
-    /// Counts `spec.from` as the reader's progress, if the reader is a follower.
+    /// If the reader is a follower, records that it has stored all offsets before `spec.from`.
     #[cfg_attr(feature = "mutations", without(
         CursorIsProgress => let spec = &ReadSpec { from: spec.start(), ..*spec }
     ))]

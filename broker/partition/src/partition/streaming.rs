@@ -1,6 +1,6 @@
-//! Streamed replication: the leader sends frames without waiting for requests, and the follower
-//! reports what it has stored. Reading, appending and counting progress are the same as for a
-//! fetch.
+//! Streamed replication: the leader sends Fetch responses ("frames") without waiting for requests,
+//! and the follower sends progress reports that say what it has stored. Records are read and
+//! appended, and the follower's progress is tracked, in the same way as for a fetch.
 //!
 //! Invariant: a stream only appends to the follower's log. After a gap, an error or a divergence,
 //! the stream ends, and an ordinary fetch handles the cause.
@@ -12,8 +12,8 @@ use kuorum_storage::Dir;
 use super::{Effects, Fetched, Partition, ReadError, ReadSpec, Role};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Counts a streaming follower's report as its progress. `spec.from` is the end of the records
-    /// that the follower has stored.
+    /// Updates the leader's record of a streaming follower's progress from that follower's progress
+    /// report. `spec.from` is the end of the records that the follower has stored.
     ///
     /// # Errors
     /// As [`Self::plan_read`]. The stream must then end.
@@ -27,13 +27,14 @@ impl<D: Dir, T> Partition<D, T> {
         self.check_not_restoring(spec.reader)?;
         match self.check_position(spec)? {
             None => self.follower_progress(spec, now, fx),
-            // The next read for this stream finds the divergence too, and ends the stream.
+            // The follower's log has diverged. Nothing is needed here: the leader's next read for
+            // this follower detects the divergence too, and ends the stream.
             Some(_) => Ok(()),
         }
     }
 
-    /// Returns this follower's report for its stream, or `None` if it must use
-    /// [`Self::next_step`] instead.
+    /// Returns the progress report that this follower should send to its leader. Returns `None` if
+    /// the replica may not stream now, in which case the caller uses [`Self::next_step`].
     #[must_use]
     pub fn next_report(&self) -> Option<FollowerStep> {
         match &self.role {
@@ -44,8 +45,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Handles this partition's part of a frame. `ticket` names the stream and the offset that the
-    /// leader read from.
+    /// Handles this partition's part of a streamed Fetch response. `ticket` holds the id of the
+    /// stream, and the offset at which the leader began reading.
     #[cfg_attr(feature = "mutations", without(
         StaleFramesAppended if ticket.offset == self.log.end_offset() && fetched.diverging.is_none()
             => self.apply_fetched(ticket, fetched, now, fx)
@@ -58,7 +59,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Ends the stream that `ticket` names, unless that stream has already ended.
+    /// Stops streaming from the leader. Does nothing if `ticket` belongs to an earlier stream.
     pub fn end_stream(&mut self, ticket: &Ticket, fx: &mut Effects<T>) {
         if let Role::Follower(follower) = &mut self.role {
             follower.end_stream(ticket);

@@ -129,12 +129,14 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.begin(batch, first, now))
     }
 
-    /// Returns a guard if the log would reject this batch, and its producer has no open transaction
-    /// here. The caller then asks the coordinator first, as Kafka does, so that a fenced producer
-    /// gets a fencing error instead of a sequence error. This guard allows no append.
+    /// Returns a verification guard if the log would reject this batch, and the batch's producer
+    /// has no open transaction here. The guard makes the caller ask the transaction coordinator
+    /// before rejecting the batch, as Kafka does. A fenced producer then gets a fencing error
+    /// instead of a sequence error. The returned guard is a placeholder that never permits an
+    /// append.
     ///
-    /// A batch with a reused sequence gets no guard. It may be a delayed copy, and verifying it
-    /// could begin a transaction.
+    /// Returns `None` for a batch that reuses a sequence number. That batch may be a delayed
+    /// duplicate, and asking the coordinator about it could begin a transaction.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = (self.local_producers().check(batch))
             .is_err_and(|error| !matches!(error, AppendError::ReusedSequence { .. }));

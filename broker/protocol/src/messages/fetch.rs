@@ -37,15 +37,17 @@ message! {
         forgotten_topics_data: Vec<ForgottenTopic> [7..],
         /// The fetcher's rack (KIP-392).
         rack_id: String [11..],
-        /// Kuorum's own field, for followers only. If it is positive, the request has no response
-        /// of its own, and reports progress to the connection's stream. The value is how many bytes
-        /// of records the leader may send ahead of the reports.
+        /// Kuorum's own field, for streamed replication. If it is positive, this request is a
+        /// follower's progress report, and gets no response of its own. The value is the send
+        /// window: how many bytes of records the leader may send beyond those that the follower has
+        /// reported as stored.
         stream_window_bytes: i32 [12..] tag 19317,
-        /// Kuorum's own field, set in a connection's first report. The leader then sends any number
-        /// of responses, called frames, with this request's correlation id.
+        /// Kuorum's own field, set in the first progress report on a connection to start streaming.
+        /// The leader then sends any number of responses, called frames, with this request's
+        /// correlation id.
         opens_stream: bool [12..] tag 19318,
-        /// Kuorum's own field, in a report: the time on the follower's monotonic clock, in
-        /// microseconds.
+        /// Kuorum's own field, in a follower's progress report: the send time on the follower's
+        /// monotonic clock, in microseconds.
         stream_time_us: i64 [12..] tag 19319,
     }
 
@@ -85,11 +87,12 @@ message! {
         replica_directory_id: Uuid [17..] tag 0,
         /// The high watermark the follower knows (KIP-1166).
         high_watermark: i64 [18..] tag 1 = i64::MAX,
-        /// Kuorum's own field, in a report: together with the leader epoch, it identifies the
-        /// partition's stream.
+        /// Kuorum's own field, in a follower's progress report: a counter that the follower
+        /// increments when it truncates its log or ends a stream. This counter and the leader epoch
+        /// together identify the partition's stream.
         stream_generation: i64 [12..] tag 19317,
-        /// Kuorum's own field, in a report: whether the leader may send more records before the
-        /// previous ones are reported.
+        /// Kuorum's own field, in a follower's progress report: whether the leader may send more
+        /// records before the follower has reported the previous ones as stored.
         is_pipelined: bool [12..] tag 19318,
     }
 
@@ -115,10 +118,12 @@ message! {
         responses: Vec<FetchableTopicResponse> [4..],
         /// The endpoints of the leaders named in `current_leader` (KIP-951).
         node_endpoints: Vec<NodeEndpoint> [16..] tag 0,
-        /// Kuorum's own field, for followers only: whether this connection can carry a stream.
+        /// Kuorum's own field, for followers only: whether the follower may switch this connection
+        /// to streamed replication.
         can_stream: bool [12..] tag 19317,
-        /// Kuorum's own field, in a frame: the latest report's `stream_time_us`, plus the time since
-        /// the leader read that report. From it, the follower learns the current round trip time.
+        /// Kuorum's own field, in a streamed response. It echoes the `stream_time_us` of the
+        /// follower's latest progress report, plus the time since the leader read that report. The
+        /// follower subtracts this value from its clock to get the round trip time.
         stream_time_us: i64 [12..] tag 19318,
     }
 
@@ -162,7 +167,8 @@ message! {
         /// Kuorum's own field, which throttles a follower outside the ISR: the percentage of its
         /// time that the follower may spend fetching. 0 means that the follower is not throttled.
         copy_share: i8 [12..] tag 19319,
-        /// Kuorum's own field, in a frame: where these records belong.
+        /// Kuorum's own field, in a streamed response: the stream that these records belong to, and
+        /// the offset at which the leader began reading them.
         stream: StreamPosition [12..] tag 19320,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
@@ -181,13 +187,13 @@ message! {
         end_offset: i64 [12..] = -1,
     }
 
-    /// A position in a partition's stream.
+    /// Identifies a partition's replication stream, and an offset in it.
     StreamPosition {
-        /// The leader epoch in the report that started the stream.
+        /// The leader epoch in the follower's progress report that started the stream.
         leader_epoch: i32 [12..] = -1,
-        /// The `stream_generation` in that report.
+        /// The `stream_generation` in the follower's progress report that started the stream.
         generation: i64 [12..] = -1,
-        /// The offset that the leader read from.
+        /// The offset at which the leader began reading the records in this response.
         offset: i64 [12..] = -1,
     }
 

@@ -102,7 +102,8 @@ fn normalised(debug: &str) -> String {
             "",
         )
         .replace(", partition_max_bytes: 0", "")
-        // Only this crate has these tagged fields, which are not sent while they have their defaults.
+        // Remove Kuorum's own tagged fields from the text before comparing. They have their default
+        // values here, so they are not sent.
         .replace(", stream_window_bytes: 0, opens_stream: false", "")
         .replace(", stream_generation: 0, is_pipelined: false", "")
         .replace(", can_stream: false", "")

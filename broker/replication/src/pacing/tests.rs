@@ -44,8 +44,9 @@ fn a_pause_lasts_until_the_next_period() {
 
 #[test]
 fn a_write_is_undisturbed_if_its_midpoint_is_late_in_a_pause() {
-    // Each row has the millisecond of the period in which the write begins, its duration, and the
-    // share of background work.
+    // Columns: the millisecond of the period at which the write begins, the write's duration in
+    // milliseconds, background work's percentage of the period, and whether the write is
+    // undisturbed.
     for row @ (began, took, percent, expected) in [
         (740, 2, 40, false),
         (750, 2, 55, true),
@@ -65,7 +66,8 @@ fn a_write_is_undisturbed_if_its_midpoint_is_late_in_a_pause() {
 
 #[test]
 fn distance_alone_does_not_pause_background_work() {
-    // Each row has the duration of a write that begins while background work runs, and of any other.
+    // Columns: the milliseconds that a write takes if it begins while background work runs, the
+    // milliseconds that it takes otherwise, and the percentage of time that the work should get.
     for row @ (disturbed, undisturbed, percent) in [
         (60, 60, 100),
         (150, 150, 100),

@@ -51,7 +51,8 @@ impl FetchPartitions {
         self.put(position, wanted);
     }
 
-    /// Returns the partition's position, and gives it one if it has none.
+    /// Returns the partition's index in `pending`. Adds an empty slot first if the partition is
+    /// new.
     pub fn reserve(&mut self, key: &PartitionKey) -> usize {
         *self.positions.entry(key.clone()).or_insert_with(|| {
             self.pending.push(None);

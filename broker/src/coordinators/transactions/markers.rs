@@ -177,7 +177,8 @@ pub struct MarkerSender {
     pub coordinators: Arc<Coordinators<Transactions>>,
     pub groups: Arc<Coordinators<Groups>>,
     pub replicas: Arc<ReplicaManager>,
-    /// Connections for markers alone. Requests that wait for markers could use up shared ones.
+    /// Connections that carry only transaction markers. Verification requests can wait for markers
+    /// to be written, so on shared connections they could block the markers that they wait for.
     pub peers: Peers,
 }
 

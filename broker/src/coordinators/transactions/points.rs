@@ -28,8 +28,8 @@ impl Coordinators<Transactions> {
         shards.iter().map(|it| (it.index(), it.epoch())).collect()
     }
 
-    /// Returns the `__transaction_state` partitions led here that have coordinated no transaction
-    /// in any of `topics`.
+    /// Returns the `__transaction_state` partitions that this broker leads, and whose transactions
+    /// have never included any of `topics`.
     pub fn without_topics(&self, topics: &BTreeSet<String>) -> Vec<(PartitionIndex, LeaderEpoch)> {
         let mut shards = self.all();
         shards.retain(|led| {

@@ -24,8 +24,8 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Coordinators;
 
 const VERSION: i16 = 5;
-/// The most requests in flight to one coordinator. It is high because a request can wait there for
-/// a second, and one producer can cause several.
+/// The most requests in flight to one transaction coordinator. The limit is high because each
+/// request can wait at the coordinator for a second, and one producer can have several waiting.
 pub const MAX_IN_FLIGHT: usize = 128;
 
 /// The action that a partition leader requests from the transaction coordinator.

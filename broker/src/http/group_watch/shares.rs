@@ -31,10 +31,10 @@ use crate::coordinators::group_configs::share_settings;
 use live::LiveQuery;
 use progress::Stored;
 
-/// How long a report waits for the share coordinators. A request on a new TLS connection takes four
-/// round trips.
+/// How long to wait for the share coordinators when building a report on share groups. The time
+/// allows for a new TLS connection, on which a request takes four round trips.
 const STATE_TIMEOUT: Duration = Duration::from_millis(700);
-/// Added to that for each share-partition.
+/// The time that is added to [`STATE_TIMEOUT`] for each requested share-partition.
 const TIMEOUT_PER_STATE: Duration = Duration::from_micros(200);
 /// How often leaders are told to load the share-partitions that have dead letters due.
 const LETTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);

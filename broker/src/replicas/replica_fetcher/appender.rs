@@ -2,7 +2,8 @@
 //! several disks, one slow disk does not delay the others.
 //!
 //! Invariant: the records of one replica are appended in the order in which they arrived. The
-//! leader's window bounds the queues.
+//! queues are bounded, because the leader limits how much it sends beyond what this follower has
+//! stored.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -24,7 +25,8 @@ pub(super) struct Appender(Arc<Mutex<Queues>>);
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// The responses that wait for each directory. A directory has an entry while its task runs.
+    /// The fetched records that wait to be appended, by log directory. A directory is in this map
+    /// for as long as its append task runs.
     waiting: HashMap<DirectoryId, Vec<FetchedPartition>>,
     /// How many responses of each replica are waiting or being appended.
     unfinished: HashMap<Key, usize>,
@@ -48,8 +50,9 @@ impl Appender {
         for mut one in arrived {
             let directory = one.0.directory;
             let unfinished = queues.unfinished.entry(one.0.key()).or_default();
-            // The records share their frame's buffer. Without a copy, a few bytes that wait for a
-            // hung disk in each frame would keep the other disks' records in memory too.
+            // These records must wait behind an earlier append, so copy them. They are a slice of
+            // the whole response's buffer. While a disk hangs, even a small slice would keep that
+            // whole buffer in memory.
             if *unfinished > 0 {
                 one.2.records = one.2.records.as_deref().map(Bytes::copy_from_slice);
             }
@@ -75,7 +78,8 @@ impl Appender {
         }
     }
 
-    /// Takes the responses that wait for `directory`. If there are none, its task must end.
+    /// Takes the fetched records that wait to be appended in `directory`. Returns `None` if there
+    /// are none, and the directory's append task must then end.
     fn take(&self, directory: DirectoryId) -> Option<Vec<FetchedPartition>> {
         let waiting = &mut self.0.lock().waiting;
         let arrived = std::mem::take(waiting.get_mut(&directory)?);

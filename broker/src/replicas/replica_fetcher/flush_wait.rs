@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::replicas::hosted::Hosted;
 
-/// A wait that ends when some replicas have flushed, or at a deadline.
+/// A wait that ends when all of the listed replicas have flushed, or at a deadline.
 #[derive(Debug, Default)]
 pub(super) struct FlushWait {
     replicas: Vec<Arc<Hosted>>,
@@ -19,8 +19,9 @@ impl FlushWait {
         Self { replicas, deadline }
     }
 
-    /// Returns the deadline while a replica is still flushing. Every finished flush wakes the
-    /// fetcher, so replicas that have flushed are dropped from the list, and not checked again.
+    /// Returns the deadline if the wait continues, or `None` if it is over. Replicas that have
+    /// flushed are dropped from the list, because this method runs after every finished flush and
+    /// would otherwise check them again each time.
     pub(super) fn until(&mut self, now: Instant) -> Option<Instant> {
         let deadline = self.deadline?;
         while now < deadline

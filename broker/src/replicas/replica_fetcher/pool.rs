@@ -1,8 +1,9 @@
 //! Runs up to `num.replica.fetchers` fetchers for each leader and [`FetchClass`] (small or bulk
 //! fetches), and divides the replicas among them.
 //!
-//! Invariant: a replica belongs to one fetcher. It moves when its leader or the number of fetchers
-//! changes, and between two of its fetches when its class changes.
+//! Invariant: a replica belongs to exactly one fetcher. It is reassigned when its leader or the
+//! number of fetchers changes. If its `FetchClass` changes, it is reassigned before its next fetch
+//! or progress report.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -180,7 +181,8 @@ impl Fetchers {
 
     /// Applies `num.replica.fetchers`. If the number changes, all replicas are divided anew.
     pub fn configure(self: &Arc<Self>, image: &MetadataImage) {
-        // Count fenced brokers too, so that a failover does not move all replicas.
+        // Include fenced brokers in the count. Otherwise a failover could change the default number
+        // of fetchers, which would reassign all replicas.
         let leaders = image.brokers().count().saturating_sub(1);
         let default = (self.limits.fetchers).unwrap_or(derived(self.limits.cores, leaders));
         let configured = image.live_number(self.membership.id, "num.replica.fetchers", default);
@@ -381,7 +383,7 @@ impl Fetchers {
 }
 
 /// Returns the default number of fetchers per leader: half the cores, divided among the leaders.
-/// Copying from leaders is up to half of a broker's work.
+/// Only half the cores are used, because fetching from leaders is at most half of a broker's work.
 fn derived(cores: usize, leaders: usize) -> usize {
     cores.div_ceil(2 * leaders.max(1)).max(1)
 }

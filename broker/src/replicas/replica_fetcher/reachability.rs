@@ -29,8 +29,8 @@ pub(super) struct Reachability {
     lost: Option<Instant>,
     /// The time at which the last full or slow response arrived.
     pub(super) saturated: Option<Instant>,
-    /// The Fetch request in flight on each of the fetcher's connections ("lanes"), and the
-    /// stream's next frame.
+    /// The response that the fetcher is waiting for on each of its connections. The last element is
+    /// for the streaming connection.
     pub(super) in_flight: [Option<InFlight>; STREAM_LANE + 1],
 }
 

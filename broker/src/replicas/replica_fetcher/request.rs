@@ -116,7 +116,8 @@ impl LeaderFetcher {
     }
 }
 
-/// Lists the partitions whose streams the leader must drop.
+/// Groups `keys` by topic for a request's `forgotten_topics_data`, which tells the leader to stop
+/// streaming these partitions.
 pub(super) fn forgotten_topics(keys: &[Key]) -> Vec<ForgottenTopic> {
     let topics = keys.chunk_by(|one, next| one.0 == next.0);
     let topics = topics.map(|keys| ForgottenTopic {

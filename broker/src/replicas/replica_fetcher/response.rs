@@ -1,4 +1,4 @@
-//! Applies each part of a leader's Fetch response or frame to its partition.
+//! Applies each part of a leader's Fetch response, whether requested or streamed, to its partition.
 
 use std::sync::Arc;
 
@@ -45,8 +45,9 @@ impl ResponseHandler {
         }
     }
 
-    /// Applies one partition of a response. Returns the `journal_frame` effect instead of carrying
-    /// it out, so that the caller can commit the journal once for all partitions.
+    /// Applies one partition of a response. If the append went to the journal, returns the
+    /// `journal_frame` that must be committed. The caller then commits the journal once for all
+    /// partitions.
     fn take_partition(
         &self,
         hosted: &Arc<Hosted>,
@@ -55,7 +56,8 @@ impl ResponseHandler {
     ) -> Option<u64> {
         let (now, is_frame) = (self.clock.now(), data.stream.offset >= 0);
         let failed = |failure| match is_frame {
-            // The fetch that follows the stream meets the same failure, and handles it.
+            // For a streamed response, just end the stream. The partition's next ordinary fetch
+            // runs into the same failure, and handles it.
             true => hosted.with(|partition, effects| partition.end_stream(ticket, effects)),
             false => self.failed(hosted, ticket, failure),
         };

@@ -24,9 +24,10 @@ pub(super) struct FetcherSession<R> {
     open: HashMap<Key, Ticket>,
     idle: BTreeSet<Key>,
     streamed: HashMap<Key, Streamed>,
-    /// The streamed partitions that may have something to report.
+    /// The streamed partitions that may need a new progress report to the leader.
     changed: BTreeSet<Key>,
-    /// The partitions whose streams have ended, and that the leader has not been told about.
+    /// The partitions that this follower has stopped streaming. The next progress report tells the
+    /// leader to stop sending them.
     forgotten: Vec<Key>,
     /// The unanswered fetches of earlier sessions, by session id. Their responses are still
     /// accepted, because on a slow link every response might arrive only after its session was
@@ -37,17 +38,17 @@ pub(super) struct FetcherSession<R> {
     responses: u64,
 }
 
-/// A partition's stream.
+/// The follower's state for one partition that the leader streams to it.
 #[derive(Debug)]
 pub(super) struct Streamed {
     id: StreamId,
     pub(super) last_report: Option<FollowerStep>,
-    /// Whether the leader expects a report even if the report has not changed.
+    /// Whether to send a progress report for this partition even if it equals the previous one.
     pub(super) must_report: bool,
 }
 
 impl Streamed {
-    /// Whether `report` belongs to this stream.
+    /// Whether the progress report `report` has this stream's id. If not, the stream has ended.
     pub(super) fn continues_with(&self, report: &FollowerStep) -> bool {
         report.ticket().map(|ticket| ticket.stream()) == Some(self.id)
     }
@@ -127,7 +128,7 @@ impl<R> FetcherSession<R> {
         sessions.filter_map(move |open| open.get(&key).copied())
     }
 
-    /// Notes the partitions for which one response had records.
+    /// Records that a new response had records for these partitions. See [`Self::served_in`].
     pub(super) fn served(&mut self, keys: impl Iterator<Item = Key>) {
         self.responses += 1;
         self.served_in.extend(keys.map(|key| (key, self.responses)));
@@ -186,7 +187,8 @@ impl<R> FetcherSession<R> {
         self.earlier.retain(|session, _| is_awaited(*session));
     }
 
-    /// Moves an idle partition to the stream `id`, which its first report starts.
+    /// Switches an idle partition from fetching to streaming, with the stream id `id`. The leader
+    /// starts sending when it gets the partition's first progress report.
     pub(super) fn start_stream(&mut self, key: Key, id: StreamId) {
         assert!(self.idle.remove(&key), "a partition is fetched or streamed");
         let stream = Streamed {
@@ -214,8 +216,9 @@ impl<R> FetcherSession<R> {
         self.forgotten.clear();
     }
 
-    /// Notes that a frame has an entry for the partition, and returns its replica. Returns `None` if
-    /// the stream `id` has ended. An entry without records must be answered with a report.
+    /// Records that a streamed response includes this partition, and returns the partition's
+    /// replica. Returns `None` if the stream `id` has ended. If the response has no records for the
+    /// partition (`is_empty`), a progress report becomes due even though nothing has changed.
     pub(super) fn on_frame(&mut self, key: Key, id: StreamId, is_empty: bool) -> Option<&R> {
         let stream = self.streamed.get_mut(&key)?;
         if stream.id != id {
@@ -226,7 +229,7 @@ impl<R> FetcherSession<R> {
         self.following.get(&key)
     }
 
-    /// Makes a report due for every streamed partition.
+    /// Makes a progress report due for every streamed partition, even if nothing has changed.
     pub(super) fn report_all(&mut self) {
         for (key, stream) in &mut self.streamed {
             stream.must_report = true;
@@ -234,7 +237,7 @@ impl<R> FetcherSession<R> {
         }
     }
 
-    /// Returns the streamed partitions that may have something to report, ordered by topic and
+    /// Returns the streamed partitions that may need a new progress report, ordered by topic and
     /// partition.
     pub(super) fn changed(&self) -> impl Iterator<Item = (Key, &R, &Streamed)> {
         let keys = self.changed.iter();
@@ -245,7 +248,8 @@ impl<R> FetcherSession<R> {
         &self.forgotten
     }
 
-    /// Notes that a request has carried `reports` and the [forgotten](Self::forgotten) partitions.
+    /// Records that the progress reports in `reports`, and the list of [forgotten](Self::forgotten)
+    /// partitions, have been sent to the leader.
     pub(super) fn reported(&mut self, reports: impl Iterator<Item = (Key, FollowerStep)>) {
         self.forgotten.clear();
         for (key, report) in reports {
@@ -255,7 +259,8 @@ impl<R> FetcherSession<R> {
         }
     }
 
-    /// Notes that these partitions have nothing to report until their next frame.
+    /// Stops checking these partitions for progress to report, until the leader sends them
+    /// something.
     pub(super) fn settle(&mut self, keys: &[Key]) {
         for key in keys {
             self.changed.remove(key);

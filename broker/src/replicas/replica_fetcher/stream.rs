@@ -1,5 +1,6 @@
-//! The follower's side of streamed replication: takes the leader's frames, and reports what is
-//! stored. The leader's side is `api::follower_stream`.
+//! The follower's side of streamed replication. The follower receives Fetch responses ("frames")
+//! that the leader sends without waiting for requests, and sends progress reports that say what it
+//! has stored. The leader's side is `api::follower_stream`.
 //!
 //! Invariant: a replica is either streamed or fetched, never both. A replica that the stream cannot
 //! serve returns to ordinary fetches, and all replicas do so when the connection fails.
@@ -25,11 +26,12 @@ use super::{
 };
 use crate::replicas::hosted::Hosted;
 
-/// While some replicas are flushing, the replicas are checked for progress at most this often.
-/// Otherwise each finished flush would cost a check of all of them, and a request.
+/// The minimum time between two checks for progress to report, while some replicas are flushing.
+/// Without it, every finished flush would trigger a check of all replicas and a request to the
+/// leader.
 const REPORT_SPACING: Duration = Duration::from_millis(1);
 
-/// A connection on which the leader streams.
+/// The follower's end of a connection on which the leader streams records.
 #[derive(Debug)]
 pub(super) struct LeaderStream {
     frames: Subscription<FetchRequest>,
@@ -37,13 +39,13 @@ pub(super) struct LeaderStream {
     round_trip: Duration,
     last_frame: Instant,
     last_report: Instant,
-    /// When all replicas are reported again, although they have not changed.
+    /// When to send the next progress report that lists all replicas, including unchanged ones.
     renew_at: Instant,
     flush_wait: FlushWait,
 }
 
 impl LeaderStream {
-    /// Returns when the leader counts as silent, unless more bytes arrive.
+    /// Returns the time at which the stream times out, unless more bytes arrive from the leader.
     fn deadline(&self, wait_max: Duration) -> Instant {
         let last_read = self.frames.connection().watch().last_read();
         last_read.map_or(self.last_frame, |at| at.max(self.last_frame))
@@ -52,7 +54,7 @@ impl LeaderStream {
     }
 }
 
-/// Waits for a frame. Never completes without a stream.
+/// Waits for the leader's next streamed response. Never completes if `stream` is `None`.
 pub(super) async fn next_frame(
     stream: &mut Option<LeaderStream>,
 ) -> Result<FetchResponse, CallError> {
@@ -62,14 +64,15 @@ pub(super) async fn next_frame(
     }
 }
 
-/// The result of checking the streamed replicas: which ones to report, end or check again.
+/// The result of checking the streamed replicas: the progress reports to send, and the replicas
+/// that must stop streaming or be checked again.
 #[derive(Default)]
 struct DueReports {
     reports: Vec<RequestedPartition>,
-    /// Whether any report differs from that replica's previous one. An unchanged report only
-    /// answers an empty entry, or shows that the follower is alive.
+    /// Whether any replica's progress report differs from its previous one. Unchanged reports are
+    /// sent too, to answer a response without records or to show that the follower is alive.
     has_progress: bool,
-    /// The replicas that have nothing left to report after `reports`.
+    /// The replicas that will have no more progress to report once `reports` has been sent.
     settled: Vec<Key>,
     /// The replicas that must return to ordinary fetches.
     ended: Vec<Key>,
@@ -85,7 +88,7 @@ impl DueReports {
 }
 
 impl LeaderFetcher {
-    /// Makes `connection`, on which the leader has offered a stream, the fetcher's stream.
+    /// Starts streaming on `connection`. The leader must have offered streaming on this connection.
     pub(super) fn open_stream(&mut self, connection: Connection) {
         let round_trip = connection.shortest_round_trip().unwrap_or_default();
         let request = FetchRequest {
@@ -123,7 +126,8 @@ impl LeaderFetcher {
         self.request_failed(error);
     }
 
-    /// Applies `first` and the other frames that have arrived, with one commit of the journal.
+    /// Applies the streamed response `first`, and any further ones that have already arrived. They
+    /// share one commit of the journal.
     pub(super) fn take_frames(&mut self, first: Result<FetchResponse, CallError>) {
         let Some(stream) = &mut self.stream else {
             return;
@@ -141,8 +145,10 @@ impl LeaderFetcher {
         reachability.responded(Some(connection));
         reachability.in_flight[STREAM_LANE] = Some(next);
         drop(reachability);
-        // The time since the report that the last frame echoes includes any queue on the link. A
-        // queue of small frames would not show in their sizes, or in the time between them.
+        // Measure the round trip from the timestamp that the leader echoes from this follower's
+        // progress report. The result includes any time that responses spent queued on the link. If
+        // the responses are small, neither their sizes nor the gaps between them would reveal such
+        // a queue.
         let echoed = frames.last().map_or(0, |frame| frame.stream_time_us);
         let took = self
             .clock
@@ -176,8 +182,8 @@ impl LeaderFetcher {
         self.take_partitions(arrived);
     }
 
-    /// Sends the reports that are due. Returns when to check again if nothing wakes the fetcher
-    /// sooner.
+    /// Sends the progress reports that are due. Returns the latest time at which the fetcher must
+    /// call this method again.
     pub(super) fn send_reports(&mut self) -> Option<Instant> {
         let (instant, session_age) = (Instant::now(), self.session_age());
         let stream = self.stream.as_mut()?;
@@ -196,7 +202,8 @@ impl LeaderFetcher {
             fetches.report_all();
         }
         let (round_trip, renew_at) = (stream.round_trip, stream.renew_at);
-        // The leader stops sending if it gets no report for much longer than a fetch's wait.
+        // Send a progress report at least once per `wait_max`, as a heartbeat. The leader stops
+        // sending if a report is much later than that.
         let interval = self.limits.wait_max.max(RECHECK_INTERVAL);
         let is_heartbeat_due = instant >= stream.last_report + interval;
         let is_overdue = instant >= stream.last_report + RECHECK_INTERVAL;
@@ -205,8 +212,8 @@ impl LeaderFetcher {
             fetches.end_stream(*key);
             shared.wake.notify_one();
         }
-        // If no report shows progress, wait for the running flushes, so that one request covers all
-        // replicas.
+        // If no replica has made progress, wait for the running flushes to finish. One request can
+        // then carry the progress reports of all replicas.
         let may_wait = !due.has_progress && !due.flushing.is_empty() && !is_overdue;
         let is_due = renews
             || is_heartbeat_due
@@ -268,7 +275,8 @@ impl LeaderFetcher {
                 self.reclassified.push(key);
                 continue;
             }
-            // A report opens the window, so withholding it slows the leader down.
+            // To slow this replica down, delay its progress report. The leader sends more records
+            // only after the follower has reported the earlier ones as stored.
             if let Some(wait) = super::fetch_delay(hosted, now) {
                 due.recheck_in(wait);
                 continue;

@@ -1,5 +1,5 @@
-//! What a follower reports on its stream, and when a replica returns to ordinary fetches. The tests
-//! play the leader at the other end of an in-memory connection.
+//! Tests which progress reports a streaming follower sends, and when a replica returns to ordinary
+//! fetches. The tests play the leader at the other end of an in-memory connection.
 
 use bytes::Bytes;
 use kuorum_protocol::frame;
@@ -65,7 +65,8 @@ impl Streaming {
         self.received().await
     }
 
-    /// Applies a frame with one record at `offset`, after `change` has altered it.
+    /// Gives the fetcher a streamed response with one record at `offset`. `change` can alter the
+    /// response first.
     fn frame(&mut self, offset: i64, change: impl FnOnce(&mut PartitionData)) {
         let mut data = PartitionData {
             stream: StreamPosition {
@@ -116,7 +117,8 @@ async fn a_follower_appends_while_it_syncs_and_reports_only_what_is_flushed() {
 
 #[tokio::test]
 async fn whatever_a_frame_cannot_settle_returns_the_replica_to_fetches() {
-    // Each row gives the frame's offset, and what is wrong with the frame.
+    // Columns: the case's name, the offset of the streamed response, and a function that makes the
+    // response invalid.
     type Row = (&'static str, i64, fn(&mut PartitionData));
     let rows: [Row; 4] = [
         ("a gap", 1, |_| {}),
@@ -147,7 +149,8 @@ async fn a_frame_of_an_earlier_stream_or_leader_epoch_is_ignored() {
     let mut stream = Streaming::start().await;
     stream.frame(0, |data| data.stream.generation -= 1);
     assert_eq!(stream.log_end(), 0);
-    // The fetcher has not been told of this election, so only the replica can refuse the frame.
+    // The replica learns of this election, but the fetcher does not. So the replica itself must
+    // reject the response from the old leader epoch.
     let election = vec![leader_change("orders", Some(2), 1)];
     stream.broker.apply_metadata(election).await;
     stream.frame(0, |_| {});
@@ -169,8 +172,8 @@ async fn a_silent_leader_ends_the_stream() {
     assert_eq!(indexes(&due.fetches), [0]);
 }
 
-/// Otherwise a queue of small frames would look like a leader that sends nothing, and the controller
-/// would replace that leader.
+/// Small responses that are queued on a slow link must mark the link as saturated. Otherwise the
+/// follower's lag would be blamed on the leader, and the controller would replace that leader.
 #[tokio::test]
 async fn small_frames_that_arrive_late_show_saturation_and_shrink_the_window() {
     let mut stream = Streaming::start().await;

@@ -1,7 +1,7 @@
-//! A request that has any number of responses, called frames.
+//! A subscription: a request that has any number of responses, called frames.
 //!
-//! Invariant: the frames that wait for the subscriber have a bounded size. Beyond it, the
-//! connection stops reading, so TCP slows the sender down.
+//! Invariant: the total size of the responses that are buffered for the subscriber is limited. At
+//! the limit, the connection stops reading, so TCP slows the sender down.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -12,28 +12,30 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::{CallError, Connection, Outgoing, decode, lock};
 
-/// The connection's end of a subscription.
+/// The handle through which the connection passes incoming responses to a [`Subscription`].
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber {
     pub(super) correlation_id: i32,
     frames: mpsc::UnboundedSender<(Bytes, OwnedSemaphorePermit)>,
-    /// One permit for each byte that may wait in `frames`.
+    /// Limits the total size of the responses queued in `frames`. One permit stands for one byte.
     room: Arc<Semaphore>,
     max_bytes: u32,
 }
 
 impl Subscriber {
-    /// Queues a frame once there is room for it. A frame above the limit needs an empty queue.
+    /// Queues a response once there is room for it. A response that is larger than `max_bytes`
+    /// waits until the queue is empty.
     pub(super) async fn deliver(self, frame: Bytes) {
         let bytes = u32::try_from(frame.len()).unwrap_or(u32::MAX);
         if let Ok(permit) = (self.room.acquire_many_owned(bytes.min(self.max_bytes))).await {
-            // The subscription may have been dropped.
+            // Sending fails only if the `Subscription` has been dropped, and the response is then
+            // not needed.
             drop(self.frames.send((frame, permit)));
         }
     }
 }
 
-/// The frames that answer a request of type `Q`, in order.
+/// The stream of responses to one request of type `Q`, in order of arrival.
 #[derive(Debug)]
 pub struct Subscription<Q> {
     connection: Connection,
@@ -43,8 +45,9 @@ pub struct Subscription<Q> {
 }
 
 impl Connection {
-    /// Sends a request that the server answers with [`crate::Outcome::Frames`]. Up to `max_bytes` of
-    /// frames are buffered. A connection has one subscription, and can carry calls beside it.
+    /// Sends a request that the server answers with a stream of responses
+    /// ([`crate::Outcome::Frames`]). Up to `max_bytes` of responses are buffered. A connection can
+    /// have only one subscription, but can carry ordinary requests at the same time.
     pub fn subscribe<Q: RequestMessage>(
         self,
         version: i16,
@@ -93,7 +96,7 @@ impl<Q: RequestMessage> Subscription<Q> {
         &self.connection
     }
 
-    /// Waits for the next frame. The caller must enforce a deadline. Cancel safe.
+    /// Waits for the next response. The caller must enforce a deadline. Cancel safe.
     pub async fn next(&mut self) -> Result<Q::Response, CallError> {
         match self.frames.recv().await {
             Some((frame, _)) => decode::<Q>(self.version, frame),
@@ -101,7 +104,7 @@ impl<Q: RequestMessage> Subscription<Q> {
         }
     }
 
-    /// Returns the next frame if it has already arrived.
+    /// Returns the next response if it has already arrived.
     pub fn try_next(&mut self) -> Option<Result<Q::Response, CallError>> {
         let (frame, _) = self.frames.try_recv().ok()?;
         Some(decode::<Q>(self.version, frame))

@@ -30,8 +30,8 @@ use tokio::time::Instant;
 use crate::tcp::{self, TcpStream};
 use crate::{OwnListener, Resolver, tls};
 
-/// The shortest timeout that suits a request to another node. On a new connection, TCP, TLS and the
-/// request each take a round trip, which may last 150 ms.
+/// The shortest timeout to use for a request to another node. On a new connection, the TCP
+/// handshake, the TLS handshake and the request each take a round trip of up to 150 ms.
 pub const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Servers close a connection after a minute of idleness. The pool drops it sooner, so that a

@@ -1,9 +1,10 @@
-//! The frames that a connection sends in answer to one earlier request.
+//! Produces the stream of responses ("frames") with which a connection answers one earlier request.
 
 use super::service::{Frames, Outcome, Pending};
 use crate::response::Response;
 
-/// A connection's source of frames, if it has one, and the frame that is being built.
+/// The function that produces a connection's streamed responses, and the future of the next
+/// response. Holds `None` if the connection is not streaming.
 #[derive(Default)]
 pub(super) struct FrameSource(Option<(Frames, Pending)>);
 
@@ -13,7 +14,8 @@ impl FrameSource {
         Self(Some((frames, first)))
     }
 
-    /// Waits for the next frame. Never completes without a source. Cancel safe.
+    /// Waits for the next streamed response. Never completes if the connection is not streaming.
+    /// Cancel safe.
     ///
     /// # Errors
     /// The reason for closing the connection.

@@ -105,7 +105,8 @@ pub struct Peer {
 /// A response that is not ready yet.
 pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-/// Returns the future of a connection's next frame, which must resolve to `Reply` or `Close`.
+/// A function that returns a future for a connection's next streamed response. The future must
+/// resolve to `Reply` or `Close`.
 pub type Frames = Box<dyn FnMut() -> Pending + Send>;
 
 /// The result of handling a request.
@@ -115,8 +116,9 @@ pub enum Outcome {
     /// The response will be produced later by this future, and is still sent in request order. The
     /// future must not resolve to another `Later`.
     Later(Pending),
-    /// The request is answered with frames until the connection closes. They replace any earlier
-    /// request's frames. Waiting requests are read before each frame, but not while one is written.
+    /// The request is answered with a stream of responses until the connection closes. This stream
+    /// replaces any earlier one on the connection. The server reads incoming requests between two
+    /// streamed responses, but not while it writes one.
     Frames(Frames),
     /// No response is expected (acks=0).
     Silent,

@@ -174,7 +174,8 @@ pub struct BlockedRecord {
     pub cause: Cause,
     /// Whether the record is still delivered again after each backoff.
     pub retrying: bool,
-    /// The later records of its key within the window.
+    /// The number of later records with the same key, among the records that the share-partition is
+    /// tracking.
     pub waiting: u64,
 }
 

@@ -290,8 +290,9 @@ impl Progress {
         }
     }
 
-    /// Appends the batches that [`Self::append`] has left, because they need verification, a thread
-    /// that may block, or the end of a hold.
+    /// Appends the batches that [`Self::append`] could not append at once. Such a batch needs
+    /// verification by the transaction coordinator, or needs a thread that may block, or is an
+    /// `acks=1` write that is delayed while the leader may be changing.
     async fn append_rest(
         &mut self,
         cx: &Context,

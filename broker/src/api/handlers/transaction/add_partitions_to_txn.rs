@@ -1,6 +1,7 @@
 //! AddPartitionsToTxn (API 24): adds partitions to a transaction before the producer writes to
-//! them. From version 4, a request can hold several transactions, and can only verify that
-//! partitions were added. Partition leaders send it for producers (KIP-890), and so do some clients.
+//! them. From version 4, a request can hold several transactions. Each of them can set
+//! `verify_only`, to check that its partitions were added instead of adding them. Partition leaders
+//! send these versions on behalf of producers (KIP-890), and some clients use them too.
 //!
 //! Invariant: a client needs the same permissions in every version, and its request has the same
 //! effect.

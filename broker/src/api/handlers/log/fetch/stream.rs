@@ -1,4 +1,5 @@
-//! Streamed replication: counts a follower's reports, and builds the frames of its connection.
+//! The leader's handler for streamed replication. It applies a follower's progress reports, and
+//! builds the Fetch responses ("frames") that the leader sends without waiting for requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +16,13 @@ use crate::api::context::Context;
 use crate::api::follower_stream::{FollowerStream, REPORT_TIMEOUT};
 use crate::api::reply::Reply;
 
-/// The shortest wait for records. A fetch without a wait is slowed down by its round trip, but a
-/// stream would send empty frames without a pause.
+/// The lower bound for how long the leader waits for records before it streams an empty response.
+/// Ordinary fetches need no such bound, because each takes a round trip. A stream with a wait of
+/// zero would send empty responses in a busy loop.
 const MIN_WAIT: Duration = Duration::from_millis(10);
 
-/// Handles a request that reports `follower`'s progress. The first one on a connection starts the
-/// frames.
+/// Handles a Fetch request that is a progress report from `follower`. The first such request on a
+/// connection makes the leader start streaming responses.
 pub(super) fn report(
     cx: &Context,
     (follower, requester): (BrokerId, Requester),
@@ -59,7 +61,8 @@ pub(super) fn report(
             })
         });
         if !is_counted {
-            // The next read meets the same error, and sends it to the follower.
+            // Schedule a read of the partition. That read fails with the same error, which is then
+            // sent to the follower.
             stream.parked.wake(position);
         }
     }
@@ -73,7 +76,7 @@ pub(super) fn report(
     }))
 }
 
-/// Returns the report of each partition, in the order of the request.
+/// Extracts each partition's progress report, in the order of the request.
 fn reports(request: &FetchRequest) -> Vec<Report> {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     let reports = partitions.map(|partition| Report {
@@ -87,8 +90,8 @@ fn reports(request: &FetchRequest) -> Vec<Report> {
     reports.collect()
 }
 
-/// Waits for records as a fetch does, and returns them. After the fetch's longest wait, returns a
-/// frame even if it is empty, which shows the follower that the leader is reachable.
+/// Builds the next streamed response, waiting for records as an ordinary fetch does. If none arrive
+/// within `max_wait`, the response is empty, which shows the follower that the leader is reachable.
 async fn next_frame(
     cx: &Context,
     requester: &Requester,

@@ -133,7 +133,9 @@ impl<'a> Reading<'a> {
         reading
     }
 
-    /// Like [`Self::begin`], but neither supersedes a fetch nor can be superseded, as a stream needs.
+    /// Like [`Self::begin`], but for a streamed response. A stream runs alongside the same
+    /// fetcher's ordinary fetches, so this read neither cancels an earlier fetch nor is cancelled
+    /// by a later one.
     pub(super) fn begin_frame(
         cx: &'a Context,
         requester: &'a Requester,
@@ -231,9 +233,9 @@ impl<'a> Reading<'a> {
 
     /// Whether `read` must be returned without waiting.
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
-        // If consumers may read from followers, send a new high watermark to a follower at once.
-        // Its consumers cannot see the new records until it has that high watermark.
-        // A follower that knows no high watermark is waiting for a response to start its stream.
+        // Two kinds of follower need a new high watermark at once. One serves consumers, which
+        // cannot see the new records until it has that high watermark. The other has sent no high
+        // watermark, because it needs a response before it can start streaming.
         let is_awaited = (self.cx.config.follower_reads || wanted.high_watermark < 0)
             && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
         read.is_urgent()
@@ -438,7 +440,7 @@ fn read_one(
     }
 }
 
-/// Returns the position of `wanted` as a read of no records.
+/// Converts `wanted` to a `ReadSpec` with the same offsets and epochs, and a size limit of zero.
 pub(super) fn read_spec(wanted: &Wanted, reader: Reader) -> ReadSpec {
     ReadSpec {
         from: Offset(wanted.fetch_offset),

@@ -29,7 +29,8 @@ pub(super) async fn read_for_follower(
     reads.map_or_else(Vec::new, |(answers, _)| session.close(answers))
 }
 
-/// Reads for a follower's stream, and returns the entries of its next frame.
+/// Reads the partitions that are streamed to a follower, and returns the per-partition results for
+/// the next response.
 pub(super) async fn read_for_stream(
     reading: &Reading<'_>,
     stream: &FollowerStream,

@@ -31,8 +31,9 @@ use crate::replicas::hosted::Hosted;
 /// produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// Checks that a partition takes this batch now, without looking at its records. Returns the
-/// partition's replica, the `acks`, and how the batch relates to those that were refused.
+/// Checks that a partition can accept this batch now, without validating the batch's records.
+/// Returns the partition's replica, the `acks`, and whether the batch retries or overtakes an
+/// earlier batch that was refused on this connection.
 pub(super) fn admit_one(
     cx: &Context,
     (topic, index): (Allowed<&TopicImage>, PartitionIndex),

@@ -1,8 +1,9 @@
 //! Finishes a transactional Produce request in a task of its own, so that the connection's next
 //! requests are read and verified meanwhile. See [`crate::api::append_queue`].
 //!
-//! Invariant: before its turn, a request only takes guards and asks the coordinator. It appends
-//! nothing, and records no refusal.
+//! Invariant: until the requests ahead of it have appended, a request only takes verification
+//! guards and asks the transaction coordinator. It appends nothing, and records no batch as
+//! refused.
 
 use std::sync::Arc;
 
@@ -23,8 +24,9 @@ use crate::coordinators::transactions::verifier::IdVerifier;
 use crate::metrics::slow_writes::WriteTimes;
 
 impl Progress {
-    /// Takes the guard of each batch that begins a transaction in its partition. All other batches,
-    /// including those that would be refused, are left for the request's turn.
+    /// Takes a verification guard for each batch that begins a transaction in its partition, so
+    /// that the coordinator can be asked early. All other batches, including those that would be
+    /// refused, are handled when this request reaches the front of the queue.
     pub(super) fn take_guards(
         &mut self,
         cx: &Context,
@@ -37,13 +39,15 @@ impl Progress {
                 true => image.topic_by_id(topic.id),
                 false => image.topic(&topic.name),
             };
-            // `may` comes first, so that a denial is audited only once, in the request's turn.
+            // Check the permission with `may` first, which writes no audit entry. `find` would
+            // audit a denial here, and again when this request reaches the front of the queue.
             let found = known
                 .filter(|it| cx.may(Operation::Write, Resource::topic(&it.name)))
                 .and_then(|_| topic.find(cx, &image, options).ok());
             let Some(found) = found else { continue };
             for (index, state) in &mut topic.partitions {
-                // An earlier request will open the transaction in this partition.
+                // An earlier queued request is already verifying this partition, and its batch will
+                // open the transaction there.
                 if queue.is_requested(&found.name, *index) {
                     continue;
                 }
@@ -59,7 +63,8 @@ impl Progress {
         }
     }
 
-    /// Queues the rest of the request behind `predecessor`. The task ends with the connection.
+    /// Spawns a task that asks the coordinator, waits until `predecessor` has appended, and then
+    /// appends this request's batches. The task is aborted if the connection closes.
     pub(super) fn enqueue(
         mut self,
         cx: &Context,
@@ -98,7 +103,8 @@ impl Progress {
             match task.await.map_err(JoinError::try_into_panic) {
                 Ok((progress, times, cx)) => progress.respond(&cx, times).await,
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down, and drops this future too.
+                // The task was cancelled because the runtime is shutting down. The runtime will
+                // drop this future too, so just wait.
                 Err(Err(_)) => std::future::pending().await,
             }
         }))

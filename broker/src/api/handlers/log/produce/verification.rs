@@ -1,7 +1,8 @@
 //! Verifies a transaction's first batch in each partition with its coordinator (KIP-890).
 //!
-//! Invariant: a batch's guard is taken before the coordinator is asked about it. The coordinator is
-//! never asked under a partition lock.
+//! Invariant: a batch's verification guard, which detects a transaction that ends during the
+//! verification, is taken before the coordinator is asked. The coordinator is never asked under a
+//! partition lock.
 
 use std::sync::Arc;
 
@@ -30,8 +31,8 @@ pub(super) struct Unverified {
     topic: Arc<str>,
 }
 
-/// Takes a guard for the batch, if the coordinator must first confirm that this partition is in the
-/// producer's transaction.
+/// Takes a verification guard for the batch if the batch needs verification, that is, if the
+/// coordinator must confirm that this partition is in the producer's transaction.
 pub(super) fn to_verify(
     cx: &Context,
     hosted: &Arc<Hosted>,
@@ -142,7 +143,7 @@ impl Progress {
             .any(|state| matches!(state, State::ToVerify(_)))
     }
 
-    /// Asks the transaction coordinator about all unverified batches in one call.
+    /// Asks the transaction coordinator about all unverified batches in one request.
     pub(super) async fn verify(
         &mut self,
         cx: &Context,
@@ -187,8 +188,9 @@ impl Progress {
         })
     }
 
-    /// Makes each unverified batch ready to append, or refuses it. `verdicts` is `None` if the
-    /// coordinator was not asked, or has not answered in time.
+    /// Applies the coordinator's answer (`verdicts`) to each unverified batch, which is then either
+    /// ready to append or refused. `verdicts` is `None` if the coordinator was not asked, or has
+    /// not answered in time.
     pub(super) fn apply_verdicts(
         &mut self,
         cx: &Context,

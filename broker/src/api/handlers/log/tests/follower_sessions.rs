@@ -146,7 +146,9 @@ async fn the_fetchers_of_one_follower_do_not_disturb_each_other() {
     assert_eq!(answers(&waiting.await), [(0, 1, 0)]);
 }
 
-/// If the result waited for records, each new session of the follower could discard it.
+/// A follower can start streaming a partition only after a response for it. If the leader delayed
+/// that response until records arrive, the follower could keep replacing its fetch session first,
+/// and would never start streaming an idle partition.
 #[tokio::test]
 async fn a_follower_without_a_high_watermark_is_answered_at_once_and_offered_a_stream() {
     let broker = broker().await;

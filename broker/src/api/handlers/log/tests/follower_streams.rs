@@ -1,4 +1,5 @@
-//! A leader streams to a follower: frames need no request, and only reports count as progress.
+//! Tests the leader's side of streamed replication. The leader sends responses without waiting for
+//! requests, and takes the follower's progress only from the follower's progress reports.
 
 use std::pin::pin;
 
@@ -9,18 +10,20 @@ use kuorum_protocol::messages::fetch::ForgottenTopic;
 use super::super::fetch::fetch as handle;
 use super::*;
 
-/// Broker 2's end of a stream from the broker under test, which leads two partitions of `orders`.
+/// Plays broker 2, a follower that streams from the broker under test. The broker under test leads
+/// two partitions of `orders`.
 struct Follower {
     broker: TestBroker,
     frames: Box<dyn FnMut() -> BoxFuture<'static, Reply<FetchResponse>> + Send>,
     window_bytes: i32,
 }
 
-/// One entry of a frame: its partition, the offset that it was read from, its number of batches,
-/// and the high watermark, which is −1 after an error.
+/// One partition's part of a streamed response: the partition index, the offset at which the read
+/// began, the number of batches, and the high watermark (−1 after an error).
 type Entry = (i32, i64, usize, i64);
 
-/// Returns a report for each `(partition, generation, stored end)`.
+/// Builds a follower's progress report. Each item of `reports` is `(partition, stream generation,
+/// end offset of the stored records)`.
 fn reports(window_bytes: i32, reports: &[(i32, i64, i64)]) -> FetchRequest {
     let entry = |&(partition, stream_generation, fetch_offset)| FetchPartition {
         partition,
@@ -176,7 +179,7 @@ async fn an_error_ends_the_stream_of_one_partition_for_good() {
     follower.report(0, 1, 0).await;
     follower.write(1).await;
     assert_eq!(follower.next().await, [(1, 0, 1, 0)]);
-    // A report beyond the leader's log end counts for nothing.
+    // The follower reports an offset beyond the leader's log end. The leader answers with an error.
     follower.report(1, 1, 9).await;
     assert_eq!(follower.next().await, [(1, 1, 0, -1)]);
 }

@@ -40,8 +40,8 @@ fn request(index: i32, records: Bytes) -> ProduceRequest {
     }
 }
 
-/// Sends a request, and returns the future of its error and offset. The tests have one thread, so a
-/// queued request makes no progress until the test waits for something.
+/// Sends a Produce request, and returns a future for the response's error code and base offset. The
+/// tests run on one thread, so a queued request makes no progress until the test awaits something.
 async fn send(
     client: &mut Client,
     version: i16,
@@ -83,7 +83,8 @@ async fn each_queued_batch_gets_its_own_verdict_and_keeps_its_place() {
     const ABORT: ErrorCode = ErrorCode::TransactionAbortable;
     let (fixture, me, mut client) = connected().await;
     assert_eq!(fixture.add(me, &[0, 1], 3).await, [0, 0]);
-    // Each row has a batch's partition and sequence, and its response.
+    // Columns: the batch's partition, its sequence number, and the expected error code and base
+    // offset.
     let rows = [
         (0, 0, (FINE, 0)),
         (2, 0, (ABORT, -1)),
@@ -117,12 +118,14 @@ async fn other_requests_wait_for_the_queue() {
     }
 }
 
-/// The interruption comes after the guard of a queued batch is taken, and before its verdict.
+/// An election or a transaction marker interrupts a queued batch's verification: it comes after the
+/// batch has taken its verification guard, and before the coordinator answers.
 #[tokio::test]
 async fn a_guard_taken_in_the_queue_is_invalidated_like_any_other() {
     for is_election in [true, false] {
         let (fixture, me, mut client) = connected().await;
-        // The markers of this transaction are held back, so the next addition waits.
+        // End a transaction while the marker sender is not running. Until its markers are written,
+        // the coordinator delays requests that add partitions to the next transaction.
         assert_eq!(fixture.add(me, &[5], 3).await, [0]);
         assert_eq!(fixture.end(me, true, 5).await.0, 0);
         let (me, mut responses) = (next(me), Vec::new());
@@ -153,7 +156,8 @@ async fn the_wait_for_markers_ends_with_the_requests_timeout() {
         ..request(0, fixture.batch(next(me), 0))
     };
     let hurried = send(&mut client, 12, hurried).await;
-    // This request shares the call of the first, and must send it again.
+    // This request shares one verification request with `hurried`. When `hurried` times out, this
+    // request must send the verification request again.
     let patient = send(&mut client, 12, request(1, fixture.batch(next(me), 0))).await;
     assert_eq!(hurried.await, (RETRY, -1));
     fixture.broker.start_marker_sender();

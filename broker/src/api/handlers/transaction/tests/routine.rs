@@ -88,8 +88,9 @@ async fn a_batch_whose_verification_is_interrupted_is_retried() {
 }
 
 /// The coordinator knows of one committed transaction, and gets a request that may belong to a
-/// later one. Columns: the case, the EndTxn's outcome (`None` for a verification), whether the
-/// producer epoch is newer, and the result if the controllers confirm the coordinator's leadership.
+/// later one. Columns: the case's name; the outcome that an EndTxn request asks for, or `None` to
+/// send a verification instead; whether the request has a newer producer epoch; and the expected
+/// result if the controllers confirm that the coordinator still leads.
 #[tokio::test]
 async fn only_a_confirmed_coordinator_gives_final_responses() {
     use ErrorCode::{InvalidTxnState, NotCoordinator, ProducerFenced, TransactionAbortable};
