@@ -25,7 +25,8 @@ pub use kuorum_metadata::timings::Timings;
 /// to it.
 const MIN_DISCONNECT_GRACE: Duration = Duration::from_millis(50);
 
-/// The round trips that a broker needs to replace a broken connection: TCP, TLS and its request.
+/// The round trips that a broker needs to replace a broken connection: one each for the TCP
+/// handshake, the TLS handshake and the first request.
 const RECONNECT_ROUND_TRIPS: u32 = 3;
 
 /// The time that every broker gets to contact a newly active controller, unless its session is
@@ -67,7 +68,8 @@ struct Contact {
     metadata_offset: i64,
     /// The broker's heartbeat interval, if reported.
     interval: Option<Duration>,
-    /// The round trip to the broker, or zero if it has reported none.
+    /// The round trip time between the broker and this controller, as reported by the broker. Zero
+    /// if the broker has reported none.
     round_trip: Duration,
     stream: Stream,
     /// Set during controlled shutdown: the metadata offset at which this broker had handed over all

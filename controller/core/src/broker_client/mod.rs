@@ -47,8 +47,8 @@ pub use mirrors::{MirrorReports, current_mirror_reports};
 pub use produce::ProduceConnection;
 pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 
-/// Default timeout for a broker request. It covers a new connection to a distant broker, which may
-/// itself wait up to 800 ms for other brokers.
+/// The default timeout for a request to a broker. It allows time to connect to a distant broker,
+/// and for that broker to wait up to 800 ms for other brokers.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum response size.
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;

@@ -193,8 +193,9 @@ pub struct ListenerReport {
     pub limit: u64,
     /// Advice on how to raise the limit.
     pub advice: String,
-    /// The number of connections that have completed TLS and SASL since the broker started. It is
-    /// `None` if the listener uses neither, or if the broker's release is 0.4.0 or older.
+    /// The number of successful logins (TLS and SASL) since the broker started, including
+    /// re-authentications. It is `None` if the listener uses neither TLS nor SASL, or if the
+    /// broker's release is 0.4.0 or older.
     pub logins: Option<u64>,
     /// The number of connections that failed TLS or SASL, or 0 if the last failure was more than
     /// five minutes ago.

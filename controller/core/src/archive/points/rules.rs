@@ -28,8 +28,10 @@ pub type Tails = HashMap<Key, (LeaderEpoch, Vec<TailRange>)>;
 /// The last archived contents of each offline partition.
 pub type Older = HashMap<Key, PointPartition>;
 
-/// Raises the time limit of the coordinators' pause to suit distant brokers. The pause has four
-/// steps, and `step` is how long the step before it took. A fifth step is allowed as a margin.
+/// Transaction coordinators pause commits while a restore point is taken. Returns the time limit
+/// for that pause, raised from `limit` if the brokers are distant. `step` is the measured time for
+/// one round of requests to the brokers. The limit allows five rounds: four that the pause needs,
+/// and one as a margin.
 pub fn fit_pause_limit(limit: Duration, step: Duration) -> Duration {
     limit.max(5 * step).min(MAX_PAUSE_LIMIT)
 }
