@@ -159,7 +159,7 @@ In the tables, ranges are written [minimum, maximum], and `–` means unset.
 const WITHOUT_EFFECT: &str = "
 ## Settings without effect
 Kuorum accepts these settings of Kafka so that existing files, tools and scripts work, but does not
-use their values. The section that each row links to says where that setting can be set.
+use their values. To see where a setting is accepted, follow the link in its row.
 
 | key | section | type | default | why it has no effect |
 |--|--|--|--|--|

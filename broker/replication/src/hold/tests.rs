@@ -19,9 +19,8 @@ enum Step {
     Fenced(i64),
     OlderReply,
     Applied(i64),
-    /// The broker finds a follower that could take over as leader. The number identifies the
-    /// request that this answers: it is the index of the `Reply` step that began to delay the
-    /// writes.
+    /// The broker finds a follower that could take over as leader. The number is the index of the
+    /// `Reply` step that made the broker delay writes and look for such a follower.
     Found(u64),
     Reported(bool),
     Held,

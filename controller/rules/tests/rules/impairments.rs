@@ -342,8 +342,8 @@ fn a_hung_disk_that_stays_online_is_reported_as_slow() {
     assert_eq!(world.soft.impairments().slow_disks().count(), 3);
 }
 
-/// Makes the leader propose `members` as the ISR. Passing a `high_watermark` signals that the
-/// leader's records reach no follower.
+/// Makes the leader propose `members` as the ISR. A leader sends its `high_watermark` only when no
+/// follower is receiving its records, so pass `Some` to simulate such a stall.
 fn propose(world: &mut World, members: &str, high_watermark: Option<i64>) {
     let (partition, sender) = (world.partition("a", 0), leader(world, "a"));
     let with_epoch = |member: BrokerId| (member, world.epoch(member.0));
