@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicI32, Ordering};
 
-use kuorum_protocol::frame;
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use kuorum_protocol::{ApiKey, frame};
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn response(correlation_id: i32, number: i32) -> Outcome {
         error_code: 0,
     };
     Outcome::Reply(
-        frame::encode_response(4, correlation_id, &response)
+        frame::encode_response(ApiKey::Heartbeat, 4, correlation_id, &response)
             .unwrap()
             .into(),
     )
