@@ -204,7 +204,9 @@ impl Visitor for SameAsTheirs {
             assert!(input.is_empty(), "{name} {version} leaves bytes");
             let shown = normalised(&format!("{ours:?}"));
             let expected = redact_like(&shown, &normalised(&format!("{theirs:?}")));
-            if !EXTENDED.contains(&name) && !shown.contains("purged_offset") {
+            // Kuorum's own tags in Fetch begin at 19317.
+            let has_own_tag = expected.contains("unknown_tagged_fields: {193");
+            if !EXTENDED.contains(&name) && !has_own_tag {
                 assert_eq!(shown, expected, "{name} {version}");
             }
             let mut out = BytesMut::new();
