@@ -27,9 +27,9 @@ mod repair;
 mod salvager;
 mod space;
 mod status;
+mod streaming;
 #[cfg(test)]
 mod tests;
-mod streaming;
 mod transactions;
 mod verification;
 

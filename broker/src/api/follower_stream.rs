@@ -183,7 +183,7 @@ impl FollowerStream {
 
     /// Delays the next streamed response, so that a busy leader does not send one for every append.
     /// Returns as soon as the follower has reported all sent records as stored, or a partition has
-    /// changed and [`MIN_SPACING`] has passed since the last response, or `deadline` is reached.
+    /// changed and `MIN_SPACING` has passed since the last response, or `deadline` is reached.
     pub async fn await_spacing(&self, deadline: Instant) {
         let drained = self.drained.notified();
         let (in_flight, until) = {

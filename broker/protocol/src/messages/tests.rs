@@ -108,7 +108,10 @@ fn normalised(debug: &str) -> String {
         .replace(", stream_generation: 0, is_pipelined: false", "")
         .replace(", can_stream: false", "")
         .replace(", stream_time_us: 0", "")
-        .replace(", stream: { leader_epoch: -1, generation: -1, offset: -1 }", "")
+        .replace(
+            ", stream: { leader_epoch: -1, generation: -1, offset: -1 }",
+            "",
+        )
         .replace(", purged_offset: 0, remaining_bytes: 0, copy_share: 0", "")
         // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
