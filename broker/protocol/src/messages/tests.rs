@@ -109,7 +109,7 @@ fn normalised(debug: &str) -> String {
         .replace(", can_stream: false", "")
         .replace(", stream_time_us: 0", "")
         .replace(
-            ", stream: { leader_epoch: -1, generation: -1, offset: -1 }",
+            ", stream:  { leader_epoch: -1, generation: -1, offset: -1 }",
             "",
         )
         .replace(", purged_offset: 0, remaining_bytes: 0, copy_share: 0", "")
