@@ -30,12 +30,11 @@ impl Acks {
     }
 }
 
-/// Returns whether a produce request may append. With `acks=all` the committed ISR must have at
-/// least `min_isr` members. Otherwise the request fails with NOT_ENOUGH_REPLICAS and appends
-/// nothing.
+/// Returns whether a produce request may append. With `acks=all` the committed ISR must meet the
+/// minimum ISR. Otherwise the request fails with NOT_ENOUGH_REPLICAS and appends nothing.
 #[must_use]
-pub fn admits(acks: Acks, committed_isr: usize, min_isr: usize) -> bool {
-    acks != Acks::All || committed_isr >= min_isr
+pub fn admits(acks: Acks, has_min_isr: bool) -> bool {
+    acks != Acks::All || has_min_isr
 }
 
 /// The outcome of an `acks=all` produce request.
@@ -43,28 +42,21 @@ pub fn admits(acks: Acks, committed_isr: usize, min_isr: usize) -> bool {
 pub enum Completion {
     /// All required replicas have the records.
     Done,
-    /// The records are below the high watermark, but the ISR has since shrunk below
-    /// `min.insync.replicas`. The client must treat the outcome as unknown
-    /// (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
+    /// The records are below the high watermark, but the ISR has since shrunk below its
+    /// minimum. The client must treat the outcome as unknown (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
     NotEnoughReplicas,
 }
 
 /// Returns the outcome of a produce request whose records end before `until`, or `None` if it must
-/// keep waiting.
+/// keep waiting. `has_min_isr` says whether the maximal ISR meets the minimum.
 #[must_use]
-pub fn completion(
-    until: Offset,
-    high_watermark: Offset,
-    maximal_isr: usize,
-    min_isr: usize,
-) -> Option<Completion> {
+pub fn completion(until: Offset, high_watermark: Offset, has_min_isr: bool) -> Option<Completion> {
     if high_watermark < until {
         return None;
     }
-    Some(if maximal_isr < min_isr {
-        Completion::NotEnoughReplicas
-    } else {
-        Completion::Done
+    Some(match has_min_isr {
+        true => Completion::Done,
+        false => Completion::NotEnoughReplicas,
     })
 }
 
@@ -82,7 +74,7 @@ mod tests {
             (Acks::None, 1, 2, true),
         ] {
             assert_eq!(
-                admits(acks, committed, min),
+                admits(acks, committed >= min),
                 admitted,
                 "{acks:?} {committed} {min}"
             );
@@ -99,7 +91,7 @@ mod tests {
             (10, 10, 1, 2, Some(NotEnoughReplicas)),
             (10, 9, 1, 2, None),
         ] {
-            let is = completion(Offset(until), Offset(high_watermark), maximal, min);
+            let is = completion(Offset(until), Offset(high_watermark), maximal >= min);
             assert_eq!(is, expected, "{until} {high_watermark} {maximal} {min}");
         }
     }

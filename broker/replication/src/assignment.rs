@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kuorum_metadata::MinRacks;
 use kuorum_metadata::image::{MetadataImage, PartitionImage};
 use kuorum_metadata::record::LeaderRecoveryState;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
@@ -36,12 +37,14 @@ pub struct Assignment {
     pub last_unclean_epoch: Option<LeaderEpoch>,
     /// The registration of each replica's broker. Unregistered brokers are absent.
     pub registrations: BTreeMap<BrokerId, Registration>,
+    /// The racks that the ISR must span.
+    pub min_racks: MinRacks,
 }
 
 impl Assignment {
-    /// Extracts the assignment of `partition` from the image that contains it.
+    /// Extracts the assignment of a partition of `topic` from the image that contains it.
     #[must_use]
-    pub fn of(image: &MetadataImage, partition: &PartitionImage) -> Self {
+    pub fn of(image: &MetadataImage, topic: &str, partition: &PartitionImage) -> Self {
         Self {
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
@@ -71,11 +74,10 @@ impl Assignment {
                     (broker.id, registration)
                 })
                 .collect(),
+            min_racks: MinRacks::of(image, topic, partition),
         }
     }
-}
 
-impl Assignment {
     /// Returns the target number of replicas, excluding those being removed.
     #[must_use]
     pub fn replication_factor(&self) -> usize {

@@ -70,17 +70,20 @@ impl Isr {
         }
     }
 
+    /// Returns the follower that is proposed to join, if any.
+    #[must_use]
+    pub fn joining(&self) -> Option<&BrokerId> {
+        match self {
+            Self::Expanding { joining, .. } => Some(joining),
+            _ => None,
+        }
+    }
+
     /// Returns the size of the maximal ISR: the committed members plus any follower proposed to
     /// join.
     #[must_use]
     pub fn maximal_len(&self) -> usize {
-        match self {
-            Self::Expanding { isr, .. } => isr.len() + 1,
-            Self::Committed { isr }
-            | Self::Recovering { isr }
-            | Self::Confirming { isr }
-            | Self::Shrinking { isr, .. } => isr.len(),
-        }
+        self.committed().len() + usize::from(self.joining().is_some())
     }
 
     /// Returns the proposed ISR, or the committed one if no change is pending.

@@ -12,6 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kuorum_metadata::MinIsr;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch};
 
 use crate::acks::{self, Acks, Completion};
@@ -81,6 +82,7 @@ pub struct Leader {
     replicas: Vec<BrokerId>,
     /// The target number of replicas, excluding those being removed.
     replication_factor: usize,
+    min_isr: MinIsr,
     isr: IsrState,
     followers: BTreeMap<BrokerId, FollowerProgress>,
     /// The replicas whose disks were full at the latest fetch.
@@ -138,6 +140,10 @@ impl Leader {
             epoch_start: ends.log_end,
             replicas: assignment.replicas.clone(),
             replication_factor: assignment.replication_factor(),
+            min_isr: MinIsr {
+                replicas: min_replicas(&settings, assignment.replication_factor()),
+                racks: assignment.min_racks.clone(),
+            },
             isr: IsrState::new(assignment, first_proposal),
             followers: BTreeMap::new(),
             full: Replicas::new(),
@@ -232,9 +238,13 @@ impl Leader {
 
     /// Returns the effective `min.insync.replicas`.
     #[must_use]
-    #[cfg_attr(feature = "mutations", without(HighWatermarkIgnoresMinIsr => 1))]
     pub fn min_isr(&self) -> usize {
-        self.settings.effective_min_isr(self.replication_factor)
+        self.min_isr.replicas
+    }
+
+    /// Returns whether the committed ISR has enough replicas, in enough racks.
+    fn has_min_isr(&self) -> bool {
+        self.min_isr.is_met_by(self.isr().committed())
     }
 
     /// Returns whether `follower`'s catch-up may be slowed down. It may if no write waits for this
@@ -243,7 +253,8 @@ impl Leader {
     #[must_use]
     pub fn may_pace(&self, follower: BrokerId, now: Monotonic) -> bool {
         let progress = self.followers.get(&follower);
-        self.isr().committed().len() >= self.min_isr().max(2)
+        self.has_min_isr()
+            && self.isr().committed().len() >= 2
             && !self.isr().maximal().contains(&follower)
             && progress.is_some_and(|progress| !self.is_caught_up(progress, now))
     }
@@ -256,27 +267,34 @@ impl Leader {
 
     /// Returns whether a produce request may append. If not, it fails with NOT_ENOUGH_REPLICAS.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(
+        AdmissionIgnoresRacks => acks::admits(acks, self.isr().committed().len() >= self.min_isr())
+    ))]
     pub fn admits(&self, acks: Acks) -> bool {
-        acks::admits(acks, self.isr.isr.committed().len(), self.min_isr())
+        acks::admits(acks, self.has_min_isr())
     }
 
     /// Returns the outcome of a produce request whose records end before `until`, or `None` if it
     /// must keep waiting.
     #[must_use]
     pub fn completion(&self, until: Offset) -> Option<Completion> {
-        acks::completion(
-            until,
-            self.high_watermark,
-            self.isr.isr.maximal_len(),
-            self.min_isr(),
-        )
+        acks::completion(until, self.high_watermark, self.maximal_has_min_isr())
+    }
+
+    #[cfg_attr(feature = "mutations", without(
+        HighWatermarkIgnoresRacks => self.isr().maximal_len() >= self.min_isr()
+    ))]
+    fn maximal_has_min_isr(&self) -> bool {
+        let committed = self.isr().committed().iter();
+        self.min_isr
+            .is_met_by(committed.chain(self.isr().joining()))
     }
 
     /// Returns whether the high watermark will reach `until` as soon as the leader flushes its own
     /// log. That is the case when the leader is the only ISR member and the minimum ISR is 1.
     #[must_use]
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
-        let is_alone = self.isr.isr.maximal_len() == 1 && self.min_isr() <= 1;
+        let is_alone = self.isr.isr.maximal_len() == 1 && self.has_min_isr();
         let is_pending = self.high_watermark < until && until <= self.ends.log_end;
         is_alone && is_pending && !self.outsider_may_lead()
     }
@@ -284,6 +302,7 @@ impl Leader {
     /// Applies changed replication settings.
     pub fn set_settings(&mut self, settings: ReplicationSettings, now: Monotonic) -> Step {
         self.settings = settings;
+        self.min_isr.replicas = min_replicas(&settings, self.replication_factor);
         self.next_lag_check = self
             .next_lag_check
             .min(now + settings.replica_lag_time_max / 2);
@@ -374,17 +393,14 @@ impl Leader {
         }
     }
 
-    /// Returns whether `min.insync.replicas` is met only with a follower whose disk is full. Such a
+    /// Returns whether the minimum ISR is met only with a follower whose disk is full. Such a
     /// follower stays in the ISR, so that transactions can end, but producers must wait.
     #[must_use]
     pub fn needs_full_follower(&self) -> bool {
         let isr = self.isr().committed();
-        let full = self
-            .full
-            .intersection(isr)
-            .filter(|it| **it != self.me)
-            .count();
-        full > 0 && isr.len() - full < self.min_isr()
+        let has_room = |member: &&BrokerId| **member == self.me || !self.full.contains(member);
+        !isr.iter().all(|member| has_room(&member))
+            && !self.min_isr.is_met_by(isr.iter().filter(has_room))
     }
 
     /// Proposes removing the full followers from the ISR, if it can do without them. A leader that
@@ -403,7 +419,7 @@ impl Leader {
     }
 
     /// Records which followers' disks are hung. If this broker's own disk `syncs_in_time`, proposes
-    /// removing as many of them from the ISR as `min.insync.replicas` allows.
+    /// removing as many of them from the ISR as the minimum ISR allows.
     #[cfg_attr(feature = "mutations", without(HungFollowerStays => Step::default()))]
     pub fn on_hung_followers(
         &mut self,
@@ -414,8 +430,15 @@ impl Leader {
         self.hung.clone_from(hung);
         self.hung.remove(&self.me);
         let isr = self.isr().committed().clone();
-        let spare = isr.len().saturating_sub(self.min_isr());
-        let leaving: Replicas = isr.intersection(&self.hung).copied().take(spare).collect();
+        let mut leaving = Replicas::new();
+        for follower in isr.intersection(&self.hung) {
+            let rest = isr
+                .difference(&leaving)
+                .filter(|member| *member != follower);
+            if self.min_isr.is_met_by(rest) {
+                leaving.insert(*follower);
+            }
+        }
         let is_due = syncs_in_time && !leaving.is_empty() && self.isr.may_propose(now);
         let proposal = is_due.then(|| self.propose(Isr::Shrinking { isr, leaving }));
         self.stepped(now, proposal)
@@ -444,7 +467,7 @@ impl Leader {
     /// not show that: a follower that has not fetched in this epoch may still have a longer log.
     #[must_use]
     pub fn is_log_agreed(&self, now: Monotonic) -> bool {
-        self.isr().committed().len() >= self.min_isr()
+        self.has_min_isr()
             && !self.outsider_may_lead()
             && self.replicated_end(now) == Some(self.ends.log_end)
     }
@@ -487,13 +510,19 @@ impl Leader {
         if self.isr.on_metadata(assignment) {
             self.unreachable.clear();
         }
+        let waived = self.min_isr.racks.waived.take();
+        self.min_isr.racks.clone_from(&assignment.min_racks);
         // Apply the replica list from the metadata even if the leader already knows this partition
         // epoch. The leader may have learned the epoch from an `AlterPartition` response, which
         // carries no replica list.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
+            self.min_isr.replicas = min_replicas(&self.settings, self.replication_factor);
             self.follow_replica_set(now);
+        } else {
+            // Older metadata must not bring back a waiver that has ended.
+            self.min_isr.racks.waived = waived;
         }
         self.registrations.clone_from(&assignment.registrations);
         for (broker, registration) in &self.registrations {
@@ -521,6 +550,11 @@ impl Leader {
             return Step::default();
         }
         self.unreachable.clear();
+        // The controller ends a waiver with the change that makes the ISR span the racks, and the
+        // reply to that change can arrive before the metadata.
+        if self.min_isr.racks.is_spanned_by(self.isr.isr.committed()) {
+            self.min_isr.racks.waived = None;
+        }
         self.recount(now, None)
     }
 
@@ -617,6 +651,7 @@ impl Leader {
             return None;
         }
         let isr = self.isr.isr.committed().clone();
+        // Racks are left out on purpose: another leader would lack the same rack.
         let stops_writes =
             leaving.len() + 1 == isr.len() && (2..=isr.len()).contains(&self.min_isr());
         let stalled_at = match self.stall.cause(self.settings.replica_lag_time_max, now) {
@@ -683,7 +718,7 @@ impl Leader {
     /// join the ISR, and producers would wait until it is removed again.
     #[cfg_attr(feature = "mutations", without(StuckFollowerJoins => true))]
     fn has_shown_progress(&self, progress: &FollowerProgress) -> bool {
-        self.isr().committed().len() >= self.min_isr() || progress.kept_up()
+        self.has_min_isr() || progress.kept_up()
     }
 
     /// Returns whether the controller would accept the follower into the ISR. Its broker must be
@@ -692,7 +727,7 @@ impl Leader {
     /// small.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
         let is_impaired = self.full.contains(&broker) || self.hung.contains(&broker);
-        if is_impaired && self.isr().committed().len() >= self.min_isr() {
+        if is_impaired && self.has_min_isr() {
             return false;
         }
         self.registrations.get(&broker).is_some_and(|registration| {
@@ -745,11 +780,7 @@ impl Leader {
     /// Advances the high watermark to the lowest log end among the replicas that it must wait for.
     /// Returns whether it advanced.
     fn advance_high_watermark(&mut self, now: Monotonic) -> bool {
-        let in_sync = self.isr.isr.committed().len();
-        if in_sync < self.min_isr() {
-            return false; // The ISR is too small for the high watermark to advance (KAFKA-15583).
-        }
-        if self.outsider_may_lead() {
+        if !self.may_commit() {
             return false;
         }
         match self.replicated_end(now) {
@@ -761,13 +792,22 @@ impl Leader {
         }
     }
 
+    /// Returns whether the high watermark may advance. It may not while the ISR is below its minimum
+    /// (KAFKA-15583).
+    #[cfg_attr(feature = "mutations", without(
+        HighWatermarkIgnoresRacks => self.isr().committed().len() >= self.min_isr()
+    ))]
+    fn may_commit(&self) -> bool {
+        self.has_min_isr() && !self.outsider_may_lead()
+    }
+
     /// Returns whether the partition has eligible leader replicas (KIP-966), which the controller
     /// may elect although they are outside the ISR. The high watermark must then not advance,
     /// because those replicas would lack the newly committed records.
     ///
-    /// Such replicas exist only while the controller sees the ISR as smaller than
-    /// `min.insync.replicas`, which normally stops the high watermark anyway. This check matters
-    /// when that setting has changed and this broker does not know the new value yet.
+    /// Such replicas exist only while the controller sees the ISR as below its minimum, which
+    /// normally stops the high watermark anyway. This check matters when the minimum or a broker's
+    /// rack has changed and this broker does not know it yet.
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
     ))]
@@ -830,6 +870,11 @@ impl Leader {
                 .or_insert_with(|| FollowerProgress::not_fetched_yet(in_sync_since));
         }
     }
+}
+
+#[cfg_attr(feature = "mutations", without(HighWatermarkIgnoresMinIsr => 1))]
+fn min_replicas(settings: &ReplicationSettings, replication_factor: usize) -> usize {
+    settings.effective_min_isr(replication_factor)
 }
 
 /// Returns whether the broker is neither fenced nor shutting down (KIP-841), and the replica's

@@ -234,7 +234,6 @@ impl Gauges {
         ] = [0; 5];
         let [mut offline, mut imbalanced] = [0; 2];
         for topic in image.topics() {
-            let mut min_isr = None;
             for partition in topic.partitions.values() {
                 if !partition.replicas.contains(&me) {
                     continue;
@@ -247,9 +246,7 @@ impl Gauges {
                     continue;
                 }
                 led += 1;
-                let min_isr =
-                    *min_isr.get_or_insert_with(|| image.min_insync_replicas(&topic.name));
-                let health = IsrHealth::of(partition, min_isr);
+                let health = IsrHealth::of(image, &topic.name, partition);
                 under_replicated += i64::from(health.under_replicated);
                 under_min += i64::from(health.under_min_isr);
                 at_min += i64::from(health.at_min_isr);
@@ -321,7 +318,7 @@ impl Gauges {
     }
 }
 
-/// A partition's replication health, based on the size of its ISR.
+/// A partition's replication health, based on its ISR.
 #[derive(Clone, Copy, Debug)]
 struct IsrHealth {
     under_replicated: bool,
@@ -330,13 +327,12 @@ struct IsrHealth {
 }
 
 impl IsrHealth {
-    fn of(partition: &PartitionImage, min_isr: usize) -> Self {
-        let (isr, replicas) = (partition.isr.len(), partition.replication_factor());
-        let min_isr = min_isr.min(replicas);
+    fn of(image: &MetadataImage, topic: &str, partition: &PartitionImage) -> Self {
+        let min_isr = kuorum_metadata::MinIsr::of(image, topic, partition);
         Self {
-            under_replicated: isr < replicas,
-            under_min_isr: isr < min_isr,
-            at_min_isr: isr == min_isr,
+            under_replicated: partition.isr.len() < partition.replication_factor(),
+            under_min_isr: !min_isr.is_met_by(&partition.isr),
+            at_min_isr: min_isr.is_barely_met_by(&partition.isr),
         }
     }
 }

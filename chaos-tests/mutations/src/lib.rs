@@ -17,6 +17,18 @@ pub enum Mutation {
     /// The high watermark advances although a replica outside the ISR is eligible to become leader
     /// (KIP-966).
     HighWatermarkIgnoresElr,
+    /// A leader admits `acks=all` writes although its ISR is in too few racks.
+    AdmissionIgnoresRacks,
+    /// The high watermark advances although the ISR is in too few racks.
+    HighWatermarkIgnoresRacks,
+    /// A replica does not stay eligible to lead when its rack's last member leaves the ISR.
+    ElrIgnoresRacks,
+    /// A reassignment may be cancelled although its new replica is the only complete one in its rack.
+    CancelIgnoresRacks,
+    /// Giving up a rack does not fence its brokers, so they keep their leaderships.
+    GivenUpRackStaysUnfenced,
+    /// The balancer moves replicas into fewer racks than `min.insync.racks`.
+    BalancerIgnoresMinRacks,
     /// The leader counts its own unflushed records as stored when it advances the high watermark.
     LeaderCountsUnflushed,
     /// A follower sends its next fetch before flushing, so the leader counts unflushed records as
@@ -540,6 +552,12 @@ impl Mutation {
         Self::HighWatermarkIgnoresMaximalIsr,
         Self::HighWatermarkIgnoresMinIsr,
         Self::HighWatermarkIgnoresElr,
+        Self::AdmissionIgnoresRacks,
+        Self::HighWatermarkIgnoresRacks,
+        Self::ElrIgnoresRacks,
+        Self::CancelIgnoresRacks,
+        Self::GivenUpRackStaysUnfenced,
+        Self::BalancerIgnoresMinRacks,
         Self::LeaderCountsUnflushed,
         Self::FollowerReportsUnflushed,
         Self::AckOutlivesEpoch,

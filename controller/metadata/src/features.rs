@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kuorum_protocol::error_code::ErrorCode;
 
 use crate::image::{
-    KUORUM_VERSION, METADATA_VERSION, MetadataImage, RESTORE_LEVEL, SECURITY_LEVEL, SHARE_VERSION,
+    KUORUM_VERSION, METADATA_VERSION, MetadataImage, RACKS_LEVEL, SECURITY_LEVEL, SHARE_VERSION,
     TRANSACTION_VERSION,
 };
 use crate::refusal::Refusal;
@@ -41,7 +41,7 @@ pub const FEATURES: [Feature; 4] = [
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,
-        max_level: RESTORE_LEVEL,
+        max_level: RACKS_LEVEL,
     },
     Feature {
         name: SHARE_VERSION,

@@ -156,6 +156,12 @@ pub enum MetadataRecord {
         broker_id: BrokerId,
         decommissioning: bool,
     },
+    /// Stores the rack that a broker had before it registered with another, or with `None` forgets
+    /// that rack. It persists across the broker's restarts. Needs `kuorum.version` 6.
+    BrokerFormerRack {
+        broker_id: BrokerId,
+        rack: Option<String>,
+    },
     /// A topic is created; its partitions follow in the same batch.
     Topic { name: String, topic_id: TopicId },
     /// Deletes a topic and all its partitions. In a snapshot, this record only preserves the id of
@@ -763,6 +769,14 @@ pub struct PartitionRecord {
     /// While a reassignment runs: the replicas to go back to if it is cancelled, in their order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub original_replicas: Vec<BrokerId>,
+    /// The rack without which the partition may commit records, because an operator has given the
+    /// rack up. Needs `kuorum.version` 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waived_rack: Option<String>,
+    /// Whether the balancer replaced a replica with one in a more crowded rack, and has not undone
+    /// that yet. Needs `kuorum.version` 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spread_reduced: bool,
 }
 
 impl PartitionRecord {
@@ -786,6 +800,8 @@ impl PartitionRecord {
             adding_replicas: Vec::new(),
             removing_replicas: Vec::new(),
             original_replicas: Vec::new(),
+            waived_rack: None,
+            spread_reduced: false,
         }
     }
 }
@@ -826,6 +842,12 @@ pub struct PartitionChange {
     pub removing_replicas: Option<Vec<BrokerId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_replicas: Option<Vec<BrokerId>>,
+    /// `Some(None)` ends the waiver. See [`PartitionRecord::waived_rack`].
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
+    pub waived_rack: Option<Option<String>>,
+    /// See [`PartitionRecord::spread_reduced`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread_reduced: Option<bool>,
     /// If set, the balancer started this reassignment, for the given reason. A later change to
     /// `adding_replicas` that does not set this field clears the stored reason. Needs
     /// `kuorum.version` 3.
@@ -861,6 +883,8 @@ impl PartitionChange {
             adding_replicas: None,
             removing_replicas: None,
             original_replicas: None,
+            waived_rack: None,
+            spread_reduced: None,
             balancer_goal: None,
             cause: cause.into(),
         }
@@ -874,6 +898,8 @@ impl PartitionChange {
 pub enum BalancerGoal {
     Decommission,
     Heal,
+    /// Needs `kuorum.version` 6.
+    PreferredRacks,
     Disk,
     Rack,
     Replicas,
@@ -886,6 +912,7 @@ impl BalancerGoal {
         match self {
             Self::Decommission => "emptying a decommissioned broker",
             Self::Heal => "replacing a lost replica",
+            Self::PreferredRacks => "ordering replicas by leader.preferred.racks",
             Self::Disk => "relieving a full disk",
             Self::Rack => "spreading replicas over racks",
             Self::Replicas => "evening out replica counts",

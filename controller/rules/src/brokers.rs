@@ -4,7 +4,7 @@
 //! Invariant: a restarted broker (a new incarnation) does not simply inherit its leaderships and
 //! ISR memberships. A replica that lost no records stays in the ISR only if the partition has no
 //! live leader. If there is a live leader, the replica leaves the ISR, and joins the eligible
-//! leader replicas (ELR) if the ISR is then below `min.insync.replicas`. A replica that may have
+//! leader replicas (ELR) if the ISR is then below its minimum. A replica that may have
 //! lost records leaves both the ISR and the ELR immediately, even if it is the last member.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, Now};
 use super::election::{self, ElectionConfig, Eligibility};
 use super::heartbeats::{FenceReason, Heartbeats};
 use super::registrations::{known_incarnation, registered};
-use super::{Decision, absent_directory, features, handovers};
+use super::{Decision, absent_directory, features, handovers, racks};
 
 /// Registers a broker, initially fenced. Once the returned records are applied, the caller must
 /// read the broker epoch from the metadata image and pass it to [`Heartbeats::registered`].
@@ -79,6 +79,7 @@ pub fn register(
         ));
     }
     let mut records = revoke_roles(image, soft, Some(known), request);
+    records.extend(racks::before_registration(image, request));
     records.push(registration_record(request, None));
     Ok(decided(records))
 }
@@ -186,13 +187,13 @@ fn revoke_roles(
             }
         };
         let config = ElectionConfig::of(image, topic, partition);
-        let mut elected = election::elect(&before, eligibility, config);
+        let mut elected = election::elect(&before, eligibility, &config);
         if partition.leader != Some(id) {
             // The restarting broker is only a follower, but this election may still replace the
             // leader, for example because the leader is draining. Delay that change until the new
             // leader has caught up.
             let (key, states) = ((topic.id, index), (&**partition, &before));
-            let (min_isr, planned) = (config.min_isr, elected.clone());
+            let (min_isr, planned) = (&config.min_isr, elected.clone());
             elected =
                 election::await_successor(image, soft, key, states, eligibility, min_isr, planned)
                     .unwrap_or(elected);
@@ -204,7 +205,7 @@ fn revoke_roles(
         let stays_eligible = elected.isr.contains(&id) || elected.elr.contains(&id);
         let is_changed =
             state.has_nothing() && !stays_eligible && !partition.unfilled.contains(&id);
-        let change = election::change(topic.id, index, partition, &elected, cause).or_else(|| {
+        let change = election::change(image, key, partition, &elected, cause).or_else(|| {
             let epoch = partition.partition_epoch.next();
             is_changed.then(|| PartitionChange::of(topic.id, index, epoch, cause))
         });

@@ -16,13 +16,14 @@ use kuorum_metadata::config_def::{
     is_dynamic_in_kafka, items, topic_key, unknown_key, why_not_dynamic,
 };
 use kuorum_metadata::image::{
-    INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RESTORE_LEVEL, is_internal_topic,
+    INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, RACK_SETTINGS, RACKS_LEVEL, RESTORE_LEVEL,
+    is_internal_topic,
 };
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::MAX_STRING_BYTES;
 
-use super::{Decision, archived_topics, floor, mirrored_topics, registrations};
+use super::{Decision, archived_topics, floor, mirrored_topics, racks, registrations};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -170,7 +171,8 @@ fn check_level(image: &MetadataImage, values: &BTreeMap<String, String>) -> Resu
         ("share.coordinator.state.", INTEGRITY_LEVEL),
         (floor::PREFIX, RESTORE_LEVEL),
     ];
-    for (prefix, level) in levels {
+    let of_racks = RACK_SETTINGS.map(|name| (name, RACKS_LEVEL));
+    for (prefix, level) in of_racks.into_iter().chain(levels) {
         if image.feature(KUORUM_VERSION) < level
             && let Some(name) = values.keys().find(|name| name.starts_with(prefix))
         {
@@ -199,6 +201,7 @@ fn record<'a>(
         let changes = wanted.and_then(|wanted| {
             let changes = difference(image, resource, &wanted);
             floor::check_changes(image, resource, &changes)?;
+            racks::check_changes(image, &changes)?;
             mirrored_topics::check_settings(image, &changes).map(|()| changes)
         });
         let outcome = match changes {

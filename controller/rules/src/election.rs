@@ -3,21 +3,22 @@
 //!
 //! Invariant: only an unclean election can choose a replica outside the ISR and the ELR, and every
 //! member of either has all records below the high watermark. A replica moves to the ELR if its
-//! departure leaves the ISR smaller than `min.insync.replicas`, and the high watermark does not
+//! departure leaves the ISR below its [minimum](MinIsr), and the high watermark does not
 //! advance while the ELR is non-empty. Elections never empty the ISR: the last member is removed
 //! only if its broker restarts and may have lost records.
 
 use std::collections::BTreeMap;
 
+use kuorum_metadata::MinIsr;
 use kuorum_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_metadata::log_state::LogState;
 use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
-use super::absent_directory;
 use super::heartbeats::Heartbeats;
 use super::impairments::Impairment;
 use super::unverified::Key;
+use super::{absent_directory, waivers};
 
 /// The text at the start of the human-readable cause that is stored with every unclean leader
 /// election.
@@ -80,12 +81,11 @@ pub enum Policy {
 }
 
 /// The settings that govern a partition's leader election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionConfig {
     /// The policy that applies when no member of the ISR or the ELR can lead.
     pub policy: Policy,
-    /// The topic's `min.insync.replicas`, capped at the partition's replication factor.
-    pub min_isr: usize,
+    pub min_isr: MinIsr,
 }
 
 impl ElectionConfig {
@@ -93,7 +93,7 @@ impl ElectionConfig {
     pub fn of(image: &MetadataImage, topic: &TopicImage, partition: &PartitionImage) -> Self {
         Self {
             policy: policy_of(image, topic),
-            min_isr: effective_min_isr(image, topic, partition),
+            min_isr: MinIsr::of(image, &topic.name, partition),
         }
     }
 }
@@ -127,13 +127,13 @@ pub struct Elected {
 pub fn elect(
     partition: &PartitionImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
-    config: ElectionConfig,
+    config: &ElectionConfig,
 ) -> Elected {
     let unchanged = |leader: Option<BrokerId>| Elected {
         leader,
         isr: partition.isr.clone(),
         elr: match leader {
-            Some(_) => elr_for_isr(partition, &partition.isr, config.min_isr),
+            Some(_) => elr_for_isr(partition, &partition.isr, &config.min_isr),
             None => partition.elr.clone(),
         },
         unclean: false,
@@ -142,7 +142,7 @@ pub fn elect(
         let mut replicas = partition.replicas.iter().copied();
         replicas.find(|replica| eligible.contains(replica) && eligibility(*replica) == wanted)
     };
-    let led_by = |leader| under_leader(partition, leader, &eligibility, config.min_isr);
+    let led_by = |leader| under_leader(partition, leader, &eligibility, &config.min_isr);
 
     let current = partition
         .leader
@@ -170,7 +170,7 @@ pub fn elect(
         let isr = isr_of_leaving_leader(partition, leader, &eligibility);
         return Elected {
             leader: current,
-            elr: elr_for_isr(partition, &isr, config.min_isr),
+            elr: elr_for_isr(partition, &isr, &config.min_isr),
             isr,
             unclean: false,
         };
@@ -243,7 +243,7 @@ pub(super) fn await_successor(
     key: Key,
     (partition, kept): (&PartitionImage, &PartitionImage),
     eligibility: impl Fn(BrokerId) -> Eligibility,
-    min_isr: usize,
+    min_isr: &MinIsr,
     elected: Elected,
 ) -> Option<Elected> {
     let has_arrived = |replica| may_take_over(image, soft, key, partition, replica);
@@ -356,7 +356,7 @@ fn under_leader(
     partition: &PartitionImage,
     leader: BrokerId,
     eligibility: impl Fn(BrokerId) -> Eligibility,
-    min_isr: usize,
+    min_isr: &MinIsr,
 ) -> Elected {
     let keeps_place = |member: &BrokerId| {
         let eligibility = eligibility(*member);
@@ -374,11 +374,18 @@ fn under_leader(
     }
 }
 
-/// Computes the ELR for a new ISR (KIP-966). It is empty if the ISR has at least `min_isr` members,
+/// Computes the ELR for a new ISR (KIP-966). It is empty if the ISR meets `min_isr`,
 /// because the high watermark then advances without the other replicas. Otherwise it holds the
 /// previous ISR and ELR members outside the new ISR, in assignment order.
-pub fn elr_for_isr(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) -> Vec<BrokerId> {
-    if isr.len() >= min_isr {
+#[cfg_attr(feature = "mutations", without(
+    ElrIgnoresRacks if isr.len() >= min_isr.replicas => Vec::new()
+))]
+pub fn elr_for_isr(
+    partition: &PartitionImage,
+    isr: &[BrokerId],
+    min_isr: &MinIsr,
+) -> Vec<BrokerId> {
+    if min_isr.is_met_by(isr) {
         return Vec::new();
     }
     let was_complete =
@@ -396,8 +403,8 @@ pub fn elr_for_isr(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize)
 /// Every change increments the partition epoch. A change of leader, including to or from having no
 /// leader, also increments the leader epoch.
 pub fn change(
-    topic_id: TopicId,
-    index: PartitionIndex,
+    image: &MetadataImage,
+    (topic_id, index): (TopicId, PartitionIndex),
     partition: &PartitionImage,
     elected: &Elected,
     cause: &str,
@@ -405,7 +412,9 @@ pub fn change(
     let new_leader = elected.leader != partition.leader;
     let new_isr = elected.isr != partition.isr;
     let new_elr = elected.elr != partition.elr;
-    if !new_leader && !new_isr && !new_elr {
+    let topic = &image.topic_by_id(topic_id)?.name;
+    let waiver_ends = waivers::ends(image, topic, partition, elected.leader, &elected.isr);
+    if !new_leader && !new_isr && !new_elr && !waiver_ends {
         return None;
     }
     let leader_epoch = partition.leader_epoch.next();
@@ -416,6 +425,7 @@ pub fn change(
         isr: new_isr.then(|| elected.isr.clone()),
         elr: new_elr.then(|| elected.elr.clone()),
         last_known_elr: forget_last_known.then(Vec::new),
+        waived_rack: waiver_ends.then_some(None),
         directories: absent_directory::after_election(partition).filter(|_| new_leader),
         leader_recovery_state: elected.unclean.then_some(LeaderRecoveryState::Recovering),
         last_unclean_epoch: elected.unclean.then_some(leader_epoch),
@@ -482,16 +492,23 @@ pub fn reconcile_partition(
         .isr
         .iter()
         .all(|member| eligibility(*member).is_electable());
-    // The list of eligible leader replicas (ELR) must be cleared once the ISR has the minimum size.
-    // That can happen without an ISR change, if `min.insync.replicas` was lowered or the
-    // partition's replication factor was reduced.
+    // The list of eligible leader replicas (ELR) must be cleared once the ISR meets its minimum,
+    // and so must a waiver. That can happen without an ISR change, for example if
+    // `min.insync.replicas` was lowered or the partition's replication factor was reduced.
     let elr_stays = partition.elr.is_empty()
-        || partition.isr.len() < effective_min_isr(image, topic, partition);
-    if leader_stays && members_stay && elr_stays {
+        || !MinIsr::of(image, &topic.name, partition).is_met_by(&partition.isr);
+    let waiver_ends = waivers::ends(
+        image,
+        &topic.name,
+        partition,
+        partition.leader,
+        &partition.isr,
+    );
+    if leader_stays && members_stay && elr_stays && !waiver_ends {
         return None;
     }
     let config = ElectionConfig::of(image, topic, partition);
-    let elected = elect(partition, eligibility, config);
+    let elected = elect(partition, eligibility, &config);
     let states = (partition, partition);
     let elected = await_successor(
         image,
@@ -499,14 +516,14 @@ pub fn reconcile_partition(
         key,
         states,
         eligibility,
-        config.min_isr,
+        &config.min_isr,
         elected,
     )?;
     let cause = (partition.leader)
         .filter(|old| elected.leader != Some(*old) && eligibility(*old).is_electable())
         .and_then(|old| soft.impairments().of(image, key, partition, old))
         .map_or(cause, |impairment| impairment.cause());
-    change(topic.id, index, partition, &elected, cause)
+    change(image, key, partition, &elected, cause)
 }
 
 /// Returns a replica's eligibility in an election, given that of each broker and what the brokers
@@ -545,7 +562,7 @@ pub(super) fn rank(
         return eligibility;
     }
     let impairment = |id| soft.impairments().of(image, key, partition, id);
-    match impairment(replica) {
+    let rank = match impairment(replica) {
         Some(Impairment::Unreachable) => Eligibility::Unreachable,
         Some(_) => Eligibility::Impaired,
         // After a controller failover, a broker that has not reported yet may be impaired too.
@@ -560,7 +577,8 @@ pub(super) fn rank(
             Eligibility::Impaired
         }
         None => eligibility,
-    }
+    };
+    waivers::rank(image, partition, replica, rank)
 }
 
 /// Returns a function that gives the [`candidacy`] of any replica of the partition, based on the
@@ -598,8 +616,8 @@ pub fn policy_of(image: &MetadataImage, topic: &TopicImage) -> Policy {
     }
 }
 
-/// Returns how many replicas must be in sync for the high watermark to advance:
-/// `min.insync.replicas`, capped at the partition's replication factor.
+/// Returns `min.insync.replicas`, capped at the partition's replication factor. To decide whether an
+/// ISR is large enough, use [`MinIsr`], which also knows the racks.
 pub fn effective_min_isr(
     image: &MetadataImage,
     topic: &TopicImage,

@@ -1,5 +1,5 @@
-//! The `topic.floor.*` settings, which set the lowest replication factor, `min.insync.replicas` and
-//! durability that a client may request for a topic.
+//! The `topic.floor.*` settings, which set the lowest replication factor, `min.insync.replicas`,
+//! `min.insync.racks` and durability that a client may request for a topic.
 //!
 //! Invariant: only the values that a request lowers are checked, so a topic that is below these
 //! minimums can still be changed in other ways. Mirrors and restores copy existing topics, and are
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use kuorum_metadata::Refusal;
 use kuorum_metadata::config_def::items;
-use kuorum_metadata::image::{MetadataImage, is_internal_topic};
+use kuorum_metadata::image::{MIN_INSYNC_RACKS, MetadataImage, is_internal_topic};
 use kuorum_metadata::mirror::Patterns;
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::error_code::ErrorCode;
@@ -18,7 +18,7 @@ pub(super) const PREFIX: &str = "topic.floor.";
 const EXEMPT: &str = "topic.floor.exempt";
 const REPLICAS: &str = "replication.factor";
 const MIN_ISR: &str = "min.insync.replicas";
-const SETTINGS: [&str; 2] = [MIN_ISR, "acks.durability"];
+const SETTINGS: [&str; 3] = [MIN_ISR, MIN_INSYNC_RACKS, "acks.durability"];
 
 /// Checks the replication factor and setting overrides of a new topic against the `topic.floor.*`
 /// minimums.
@@ -95,9 +95,11 @@ pub(super) fn check_changes(
 fn check_replica_count(image: &MetadataImage, replicas: usize) -> Result<(), String> {
     let replicas = replicas.to_string();
     check(image, REPLICAS, &replicas)?;
-    // A topic's effective `min.insync.replicas` is capped at its number of replicas. So the number
-    // of replicas must also satisfy `topic.floor.min.insync.replicas`.
-    check(image, MIN_ISR, &replicas).map_err(|why| format!("with {replicas} replica(s), {why}"))
+    // A topic's effective `min.insync.replicas` and `min.insync.racks` are capped at its number of
+    // replicas. So the number of replicas must also satisfy their floors.
+    let mut capped = [MIN_ISR, MIN_INSYNC_RACKS].into_iter();
+    let checked = capped.try_for_each(|name| check(image, name, &replicas));
+    checked.map_err(|why| format!("with {replicas} replica(s), {why}"))
 }
 
 /// Checks `value` against the `topic.floor.*` minimum for the setting `name`. Exemptions of topics

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kuorum_metadata::MinIsr;
 use kuorum_metadata::image::{MetadataImage, PartitionImage};
 use kuorum_metadata::rpc::condition::{DiskOrders, HangVerdict, SyncStatus};
 use kuorum_protocol::{BrokerId, DirectoryId};
@@ -84,19 +85,19 @@ impl Hangs {
         image.partitions().any(|(topic, _, partition)| {
             partition.isr.contains(&broker)
                 && partition.directory(broker) == Some(directory)
-                && self.members_in_time(image, partition)
-                    < (image.min_insync_replicas(&topic.name)).min(partition.replication_factor())
+                && !MinIsr::of(image, &topic.name, partition)
+                    .is_met_by(&self.members_in_time(image, partition))
         })
     }
 
-    fn members_in_time(&self, image: &MetadataImage, partition: &PartitionImage) -> usize {
+    fn members_in_time(&self, image: &MetadataImage, partition: &PartitionImage) -> Vec<BrokerId> {
         let is_in_time = |member: &&BrokerId| {
             let directory = partition.directory(**member);
             let status =
                 directory.and_then(|directory| self.statuses.get(*member)?.get(&directory));
             image.is_active(**member) && status == Some(&SyncStatus::InTime)
         };
-        partition.isr.iter().filter(is_in_time).count()
+        partition.isr.iter().filter(is_in_time).copied().collect()
     }
 
     /// Whether `replica` should give up its leadership because its disk is hung. This applies if
@@ -109,7 +110,7 @@ impl Hangs {
     ) -> bool {
         let directory = partition.directory(replica);
         let verdict = directory.and_then(|directory| self.verdicts.get(&(replica, directory)));
-        verdict == Some(&HangVerdict::Needed) && self.members_in_time(image, partition) > 0
+        verdict == Some(&HangVerdict::Needed) && !self.members_in_time(image, partition).is_empty()
     }
 
     /// Returns the brokers with a hung disk whose replicas may have to [give up their

@@ -3,23 +3,23 @@
 //! Invariant: the order of the checks is part of the protocol, because the leader infers from the
 //! error code whether its change may still be applied. A replica joins the ISR only if its broker
 //! epoch is still the one the leader saw. A replica whose removal leaves the ISR below
-//! `min.insync.replicas` joins the eligible leader replicas (ELR). The response includes the ELR,
+//! its minimum joins the eligible leader replicas (ELR). The response includes the ELR,
 //! and the leader does not advance its high watermark until the ELR is empty.
 
 use std::collections::BTreeSet;
 
-use kuorum_metadata::Refusal;
 use kuorum_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 use kuorum_metadata::rpc::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult,
 };
+use kuorum_metadata::{MinIsr, Refusal};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, Now, PartitionEpoch};
 
 use super::election::{self, Elected, Eligibility, replica_eligibility};
 use super::heartbeats::Heartbeats;
-use super::{Decision, handovers, reassignment, registrations};
+use super::{Decision, handovers, reassignment, registrations, waivers};
 
 /// Handles AlterPartition, in which a partition leader proposes new ISRs. Each partition's change
 /// is accepted or rejected independently. An accepted change increments the partition epoch but not
@@ -98,8 +98,8 @@ fn decide(
     if !new_isr && !new_state {
         return Ok(None);
     }
-    let min_isr = election::effective_min_isr(image, topic, partition);
-    let elr = election::elr_for_isr(partition, &isr, min_isr);
+    let min_isr = MinIsr::of(image, &topic.name, partition);
+    let elr = election::elr_for_isr(partition, &isr, &min_isr);
     let mut change = PartitionChange::of(
         proposal.topic_id,
         proposal.partition,
@@ -111,6 +111,9 @@ fn decide(
     let mut last_known = partition.last_known_elr.clone();
     last_known.retain(|replica| !isr.contains(replica));
     change.last_known_elr = (last_known != partition.last_known_elr).then_some(last_known);
+    if waivers::ends(image, &topic.name, partition, partition.leader, &isr) {
+        change.waived_rack = Some(None);
+    }
     change.isr = new_isr.then_some(isr);
     reassignment::complete(image, soft, topic, partition, &mut change);
     Ok(Some(change))
@@ -121,7 +124,8 @@ fn decide(
 /// at fault, for example because its network link drops large packets.
 ///
 /// Returns the change that elects a follower, but only if all of the following hold:
-/// - `proposal` would leave the leader as the only ISR member, below `min.insync.replicas`.
+/// - `proposal` would leave the leader as the only ISR member, below `min.insync.replicas`. Too few
+///   racks are no reason, because another leader would lack a rack too.
 /// - No follower has a problem of its own that explains the stall.
 /// - Some follower is able to lead.
 #[cfg_attr(feature = "mutations", without(StalledLeaderShrinks => None))]
@@ -163,7 +167,7 @@ fn hand_over(
         elr: partition.elr.clone(),
         unclean: false,
     };
-    election::change(key.0, key.1, partition, &elected, "leader could not commit")
+    election::change(image, key, partition, &elected, "leader could not commit")
 }
 
 fn check(

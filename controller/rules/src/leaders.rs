@@ -135,10 +135,14 @@ pub(super) fn preferred_change(
         elr: partition.elr.clone(),
         unclean: false,
     };
-    Ok(
-        election::change(topic.id, index, partition, &elected, "preferred election")
-            .expect("another leader is a change"),
+    Ok(election::change(
+        image,
+        (topic.id, index),
+        partition,
+        &elected,
+        "preferred election",
     )
+    .expect("another leader is a change"))
 }
 
 #[cfg_attr(feature = "mutations", without(PreferredOutsideIsr => true))]
@@ -166,9 +170,15 @@ fn unclean(
     let elected = election::elect(
         partition,
         election::candidacies(image, soft, (topic.id, index), partition),
-        config,
+        &config,
     );
-    let change = election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION);
+    let change = election::change(
+        image,
+        (topic.id, index),
+        partition,
+        &elected,
+        UNCLEAN_ELECTION,
+    );
     let without_waiting = || Candidates::of(image, soft, topic, index)?.elect();
     change.or_else(without_waiting).ok_or_else(|| {
         Refusal::new(

@@ -40,6 +40,7 @@ pub mod partitions;
 pub mod parts;
 pub mod placement;
 pub mod producer_ids;
+pub mod racks;
 pub mod reassignment;
 pub mod recovery;
 pub mod reductions;
@@ -55,6 +56,7 @@ pub mod stalls;
 pub mod tick;
 pub mod topics;
 mod unverified;
+pub mod waivers;
 
 mod random;
 
@@ -181,8 +183,8 @@ pub fn decide(
 
 /// Extends `decision`, which holds the records of a config change, with the partition changes that
 /// the new config causes. Leaderless partitions get a leader if unclean election is now allowed.
-/// The list of eligible leader replicas (ELR) is cleared where the ISR now meets
-/// `min.insync.replicas`.
+/// The list of eligible leader replicas (ELR) is cleared where the ISR now meets its
+/// minimum.
 fn with_partition_changes<R>(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -12,6 +12,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};
 
 use super::placement::Placer;
+use super::racks::RackSettings;
 use super::topics::{
     MAX_RECORDS_PER_COMMAND, check_assignment, check_budget, new_partition, partitions_key,
 };
@@ -55,20 +56,20 @@ pub(super) fn create_if(
                 .and_then(|()| plan(image, topic, wanted, &mut placer, budget))
                 .map(|replicas| (topic, replicas)),
         };
-        let outcome =
-            match planned {
-                Err(refusal) => refusal.into(),
-                Ok((topic, replicas)) => {
-                    let first = topic.partitions.len() as PartitionIndex;
-                    let new = (first..).zip(replicas);
-                    if !request.validate_only {
-                        records.extend(new.map(|(index, replicas)| {
-                            new_partition(image, topic.id, index, replicas)
-                        }));
-                    }
-                    Outcome::ok()
+        let outcome = match planned {
+            Err(refusal) => refusal.into(),
+            Ok((topic, replicas)) => {
+                let first = topic.partitions.len() as PartitionIndex;
+                let new = (first..).zip(replicas);
+                let racks = RackSettings::of(image, &topic.name);
+                if !request.validate_only {
+                    records.extend(new.map(|(index, replicas)| {
+                        new_partition(image, (topic.id, index), &racks, replicas)
+                    }));
                 }
-            };
+                Outcome::ok()
+            }
+        };
         response.push(CreatePartitionsResult {
             name: wanted.name.clone(),
             outcome,
@@ -113,7 +114,8 @@ fn plan(
     let factor = topic
         .partition(0)
         .map_or(1, |partition| partition.replication_factor());
-    let mut trial = placer.trial(name);
+    let racks = RackSettings::of(image, name);
+    let mut trial = placer.trial(name, racks.clone());
     let replicas = match &wanted.assignments {
         None => trial.place_all(new, factor)?,
         Some(assignments) if assignments.len() != new => {
@@ -133,6 +135,9 @@ fn plan(
             assignments.clone()
         }
     };
+    for (index, assignment) in (present as PartitionIndex..).zip(&replicas) {
+        racks.check_assignment(image, (name, index), assignment)?;
+    }
     *placer = trial;
     Ok(replicas)
 }

@@ -2,8 +2,8 @@
 //!
 //! Invariant: placement is deterministic given the image and the seed. Replicas of a partition
 //! never share a broker, and share a rack only if there are more replicas than racks. Brokers that
-//! are fenced or shutting down are a last resort and never lead, and decommissioned ones are left
-//! out. No broker exceeds its reported replica limit, except for coordinator topics, which consumer
+//! are fenced or shutting down never lead, and are a last resort unless the topic has
+//! `min.insync.racks`. Decommissioned ones are left out. No broker exceeds its reported replica limit, except for coordinator topics, which consumer
 //! groups cannot work without.
 
 use kuorum_metadata::Refusal;
@@ -12,6 +12,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::Random;
+use super::racks::RackSettings;
 
 /// Maximum number of brokers listed in an error message.
 const MAX_LISTED_BROKERS: usize = 5;
@@ -21,6 +22,7 @@ const MAX_LISTED_BROKERS: usize = 5;
 pub struct Placer {
     brokers: Vec<Candidate>,
     room: LimitPolicy,
+    racks: RackSettings,
 }
 
 /// How placement treats the brokers' replica limits.
@@ -40,6 +42,8 @@ enum LimitPolicy {
 struct Candidate {
     id: BrokerId,
     rack: Option<String>,
+    /// Whether the broker counts for its rack in `min.insync.racks`.
+    has_confirmed_rack: bool,
     active: bool,
     /// The number of partitions for which the broker is the preferred leader.
     leads: usize,
@@ -78,6 +82,7 @@ impl Placer {
                 Candidate {
                     id: broker.id,
                     rack: broker.rack.clone(),
+                    has_confirmed_rack: broker.confirmed_rack().is_some(),
                     active: broker.is_active(),
                     leads: load.preferred,
                     holds: load.replicas,
@@ -92,6 +97,7 @@ impl Placer {
         Self {
             brokers,
             room: LimitPolicy::Limited,
+            racks: RackSettings::default(),
         }
     }
 
@@ -109,14 +115,15 @@ impl Placer {
     /// rejected halfway, the copy is dropped, so that the replicas placed so far do not count
     /// towards the brokers' load.
     #[must_use]
-    pub fn trial(&self, topic: &str) -> Self {
+    pub fn trial(&self, topic: &str, racks: RackSettings) -> Self {
         let room = match is_internal_topic(topic) {
             true => LimitPolicy::Unlimited,
             false => LimitPolicy::Limited,
         };
         Self {
+            brokers: self.brokers.clone(),
             room,
-            ..self.clone()
+            racks,
         }
     }
 
@@ -149,7 +156,8 @@ impl Placer {
     }
 
     /// Places one partition: the leader on the broker with the fewest leaderships, the followers on
-    /// the least loaded brokers in other racks.
+    /// the least loaded brokers in other racks. `leader.preferred.racks` outranks the number of
+    /// leaderships, and orders the followers.
     fn place(&mut self, replication_factor: usize) -> Result<Vec<BrokerId>, Refusal> {
         let registered = self.brokers.len();
         if replication_factor > registered {
@@ -178,7 +186,8 @@ impl Placer {
             .filter(|place| self.brokers[*place].active && has_capacity(place))
             .min_by_key(|place| {
                 let broker = &self.brokers[*place];
-                (scarcity(*place), broker.leads, broker.holds)
+                let racks = (self.rack_penalty(*place, &[]), self.rack_rank(*place));
+                (racks, scarcity(*place), broker.leads, broker.holds)
             });
         let Some(leader) = leader else {
             return Err(self.capacity_error());
@@ -193,13 +202,18 @@ impl Placer {
                 .filter(|place| !chosen.contains(place) && has_capacity(place))
                 .min_by_key(|place| {
                     let preference = self.preference(*place, leader, turn, &chosen);
-                    (scarcity(*place), preference)
+                    (
+                        self.rack_penalty(*place, &chosen),
+                        scarcity(*place),
+                        preference,
+                    )
                 });
             let Some(next) = next else {
                 return Err(self.capacity_error());
             };
             chosen.push(next);
         }
+        chosen[1..].sort_by_key(|place| self.rack_rank(*place));
         self.brokers[leader].leads += 1;
         for place in &chosen {
             self.brokers[*place].holds += 1;
@@ -237,6 +251,27 @@ impl Placer {
         )
     }
 
+    fn rack_rank(&self, place: usize) -> usize {
+        self.racks.rank(self.brokers[place].rack.as_deref())
+    }
+
+    /// With `min.insync.racks`, spreading over the racks comes before all other aims, even if that
+    /// takes a fenced broker. The lowest result wins.
+    fn rack_penalty(&self, place: usize, chosen: &[usize]) -> usize {
+        match self.brokers[place].has_confirmed_rack {
+            _ if self.racks.min <= 1 => 0,
+            true => self.rack_mates(place, chosen),
+            false => usize::MAX,
+        }
+    }
+
+    /// Counts the `chosen` brokers that are in the same rack as the broker at `place`.
+    fn rack_mates(&self, place: usize, chosen: &[usize]) -> usize {
+        let rack = &self.brokers[place].rack;
+        let is_mate = |other: &&usize| rack.is_some() && self.brokers[**other].rack == *rack;
+        chosen.iter().filter(is_mate).count()
+    }
+
     /// Ranks a broker as a candidate for a follower replica of a new partition. The lowest result
     /// wins. Active brokers come first, then those in a rack that the partition does not use yet,
     /// then the least loaded. Ties are broken round-robin.
@@ -248,10 +283,7 @@ impl Placer {
         chosen: &[usize],
     ) -> (bool, usize, usize, usize) {
         let broker = &self.brokers[place];
-        let same_rack = chosen
-            .iter()
-            .filter(|other| broker.rack.is_some() && self.brokers[**other].rack == broker.rack)
-            .count();
+        let same_rack = self.rack_mates(place, chosen);
         let others = self.brokers.len() - 1;
         let distance = (place + self.brokers.len() - leader - 1) % self.brokers.len();
         let by_turns = (distance + others - turn % others) % others;

@@ -1,10 +1,12 @@
-//! Partition reassignment: start, replace, complete, cancel and plan (KIP-455).
+//! Partition reassignment: start, replace, complete and cancel (KIP-455).
 //!
 //! Invariant: new replicas are added first, and old ones are removed once all target replicas are
 //! in sync. Removing replicas bumps the leader epoch, which fences them. The last replica that has
 //! all committed records is never removed unless unclean election is allowed.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod plan;
+
+use std::collections::BTreeSet;
 
 use kuorum_metadata::Refusal;
 use kuorum_metadata::command::{Outcome, Reassign, ReassignPartition, ReassignResult};
@@ -22,7 +24,8 @@ use super::heartbeats::Heartbeats;
 use super::impairments::Impairment;
 use super::placement::check_capacity;
 use super::topics::check_budget;
-use super::{Decision, reductions, topics};
+use super::{Decision, racks, reductions, topics};
+pub use plan::{Planned, plan, plan_more_replicas, plan_per_rack};
 
 /// Starts, replaces or cancels reassignments. Returns one result per requested partition.
 pub fn reassign(
@@ -96,14 +99,19 @@ fn decide(
             super::floor::check_replicas(
                 image,
                 &topic.name,
-                originals(partition).len(),
+                partition.originals().len(),
                 target.len(),
             )?;
+            racks::check_move(image, topic, partition, target)?;
             check_sound_copy(image, soft, (topic.id, index), partition, target)?;
             let has_none = |broker: &&BrokerId| !partition.replicas.contains(broker);
             let added: Vec<BrokerId> = target.iter().filter(has_none).copied().collect();
             check_capacity(image, &added)?;
-            begin(image, soft, topic, index, partition, target)
+            // The balancer must not undo an operator's choice of racks.
+            begin(image, soft, topic, index, partition, target).map(|change| PartitionChange {
+                spread_reduced: partition.spread_reduced.then_some(false),
+                ..change
+            })
         }
     };
     let mut records: Vec<MetadataRecord> = change
@@ -187,7 +195,7 @@ fn check_target(
             "replicas: broker {leaving} is being decommissioned"
         ));
     }
-    let factor = originals(partition).len();
+    let factor = partition.originals().len();
     let under_way = partition.is_reassigning() && partition.target_replicas() == target;
     if !allow_replication_factor_change && target.len() != factor && !under_way {
         return Err(Refusal::new(
@@ -219,7 +227,7 @@ pub(super) fn begin(
     if partition.target_replicas() == target {
         return None;
     }
-    let originals = originals(partition);
+    let originals = partition.originals();
     let is_new = |replica: &&BrokerId| !originals.contains(replica);
     let adding: Vec<BrokerId> = target.iter().filter(is_new).copied().collect();
     let leaves = |replica: &&BrokerId| !target.contains(replica);
@@ -261,7 +269,7 @@ fn cancel(
             format!("no reassignment of {}-{index} is running", topic.name),
         ));
     }
-    let kept = narrowed(partition, originals(partition));
+    let kept = narrowed(partition, partition.originals());
     let config = ElectionConfig::of(image, topic, &kept);
     let complete = !kept.isr.is_empty() || !kept.elr.is_empty();
     let refuse = |message: &str| {
@@ -277,9 +285,10 @@ fn cancel(
             "none of the original replicas is in sync, so going back would lose records; let the move complete, or wait for one of them",
         );
     }
+    racks::check_cancel(image, topic, partition, &kept)?;
     let (key, states) = ((topic.id, index), (partition, &kept));
     let eligibility = election::candidacies(image, soft, key, &kept);
-    let elected = election::elect(&kept, &eligibility, config);
+    let elected = election::elect(&kept, &eligibility, &config);
     let has_a_log = |leader: &BrokerId| !kept.unfilled.contains(leader);
     if !elected.leader.as_ref().is_some_and(has_a_log) && (partition.leader.is_some() || !complete)
     {
@@ -293,7 +302,7 @@ fn cancel(
         key,
         states,
         eligibility,
-        config.min_isr,
+        &config.min_isr,
         elected,
     ) else {
         return refuse(
@@ -339,7 +348,7 @@ pub(super) fn complete(
         policy: Policy::Clean,
         ..ElectionConfig::of(image, topic, &kept)
     };
-    let elected = election::elect(&kept, &eligibility, config);
+    let elected = election::elect(&kept, &eligibility, &config);
     let states = (&after, &kept);
     let elected = election::await_successor(
         image,
@@ -347,7 +356,7 @@ pub(super) fn complete(
         key,
         states,
         eligibility,
-        config.min_isr,
+        &config.min_isr,
         elected,
     );
     let Some(elected) = elected.filter(|elected| elected.leader.is_some()) else {
@@ -395,16 +404,6 @@ pub(super) fn complete_all(image: &MetadataImage, soft: &Heartbeats) -> Decision
         records,
         response: completed,
     }
-}
-
-/// Returns the replicas from before the ongoing reassignment, or the current replicas if there is
-/// none.
-fn originals(partition: &PartitionImage) -> Vec<BrokerId> {
-    if !partition.original_replicas.is_empty() {
-        return partition.original_replicas.clone();
-    }
-    let is_old = |replica: &&BrokerId| !partition.adding_replicas.contains(replica);
-    partition.replicas.iter().filter(is_old).copied().collect()
 }
 
 /// Returns a copy of the partition that has only the replicas listed in `to`, and no ongoing
@@ -609,225 +608,4 @@ fn listed(image: &MetadataImage, topic: &str, name: &str) -> Vec<String> {
     let list = values.and_then(|values| values.get(name));
     list.map(|list| items(list).map(str::to_owned).collect())
         .unwrap_or_default()
-}
-
-/// The planned assignment of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planned {
-    pub topic: String,
-    pub partition: PartitionIndex,
-    /// The partition's current replicas or, if it is already being reassigned, the replicas that it
-    /// will have afterwards.
-    pub now: Vec<BrokerId>,
-    /// The proposed replicas, preferred leader first.
-    pub replicas: Vec<BrokerId>,
-}
-
-/// Proposes a replica assignment that places the partitions of `topics` on exactly the given
-/// `brokers`. Replicas and leaderships are spread evenly, and a partition's replicas use distinct
-/// racks if there are enough. A replica stays where it is if that fits these goals. The plan is
-/// deterministic and is not applied.
-///
-/// # Errors
-///
-/// If a topic or broker is unknown, a broker is named twice, or a partition has more replicas than
-/// there are brokers.
-pub fn plan(
-    image: &MetadataImage,
-    topics: &[String],
-    brokers: &[BrokerId],
-) -> Result<Vec<Planned>, Refusal> {
-    let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
-    let mut chosen = BTreeSet::new();
-    if let Some(twice) = brokers.iter().find(|id| !chosen.insert(**id)) {
-        return refuse(format!("brokers: broker {twice} is named twice"));
-    }
-    if let Some(unknown) = brokers.iter().find(|id| image.broker(**id).is_none()) {
-        return refuse(format!("brokers: broker {unknown} is not registered"));
-    }
-    let mut partitions = Vec::new();
-    let mut named = BTreeSet::new();
-    for name in topics {
-        let Some(topic) = image.topic(name) else {
-            return Err(Refusal::new(
-                ErrorCode::UnknownTopicOrPartition,
-                format!("topics: there is no topic {name}"),
-            ));
-        };
-        if !named.insert(name) {
-            continue;
-        }
-        for (index, partition) in &topic.partitions {
-            let now = partition.target_replicas();
-            if now.len() > brokers.len() {
-                return refuse(format!(
-                    "brokers: {name}-{index} has {} replicas, and only {} broker(s) are given",
-                    now.len(),
-                    brokers.len()
-                ));
-            }
-            partitions.push((name, *index, now));
-        }
-    }
-    let wanted: usize = partitions.iter().map(|(_, _, now)| now.len()).sum();
-    let mut shares = PlannedLoad::new(image, &chosen, wanted);
-    let stay: Vec<Vec<BrokerId>> = partitions
-        .iter()
-        .map(|(_, _, now)| shares.keep(now))
-        .collect();
-    let placed: Vec<Vec<BrokerId>> = partitions
-        .iter()
-        .zip(stay)
-        .enumerate()
-        .map(|(turn, ((_, _, now), stay))| shares.fill(stay, now.len(), turn))
-        .collect();
-    let leaders_most = partitions.len().div_ceil(chosen.len().max(1));
-    Ok(partitions
-        .into_iter()
-        .zip(placed)
-        .map(|((topic, partition, now), replicas)| Planned {
-            topic: topic.clone(),
-            partition,
-            replicas: shares.lead(replicas, now.first().copied(), leaders_most),
-            now,
-        })
-        .collect())
-}
-
-/// Proposes more replicas, on active brokers, for the partitions of `topics` that have fewer than
-/// `factor`. No replica is moved or removed.
-pub fn plan_more_replicas(
-    image: &MetadataImage,
-    topics: &[String],
-    factor: usize,
-) -> Result<Vec<Planned>, Refusal> {
-    let usable = image
-        .brokers()
-        .filter(|it| it.is_active() && !it.decommissioning);
-    let brokers: BTreeSet<BrokerId> = usable.map(|broker| broker.id).collect();
-    if !(1..=brokers.len()).contains(&factor) {
-        let most = brokers.len();
-        return Err(Refusal::new(
-            ErrorCode::InvalidReplicationFactor,
-            format!("replication_factor: must be from 1 to the number of active brokers, {most}"),
-        ));
-    }
-    let mut shares = PlannedLoad::new(image, &brokers, 0);
-    let mut planned = Vec::new();
-    for name in BTreeSet::from_iter(topics) {
-        let topic = image.topic(name).ok_or_else(|| {
-            let message = format!("topics: there is no topic {name}");
-            Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
-        })?;
-        for (index, partition) in &topic.partitions {
-            let now = partition.target_replicas();
-            let mut replicas = shares.fill(now.clone(), factor, planned.len());
-            if replicas != now {
-                replicas = shares.lead(replicas, None, 0);
-            }
-            planned.push(Planned {
-                topic: name.clone(),
-                partition: *index,
-                now,
-                replicas,
-            });
-        }
-    }
-    Ok(planned)
-}
-
-/// The replicas and leaderships assigned to each broker so far in a plan.
-struct PlannedLoad {
-    racks: BTreeMap<BrokerId, Option<String>>,
-    holds: BTreeMap<BrokerId, usize>,
-    leads: BTreeMap<BrokerId, usize>,
-    /// The maximum number of replicas that the plan leaves in place on one broker: the total number
-    /// of replicas divided by the number of brokers, rounded up.
-    most: usize,
-    rack_count: usize,
-}
-
-impl PlannedLoad {
-    fn new(image: &MetadataImage, brokers: &BTreeSet<BrokerId>, wanted: usize) -> Self {
-        let rack = |id: &BrokerId| image.broker(*id).and_then(|broker| broker.rack.clone());
-        let racks: BTreeMap<_, _> = brokers.iter().map(|id| (*id, rack(id))).collect();
-        let distinct: BTreeSet<&String> = racks.values().flatten().collect();
-        Self {
-            rack_count: distinct.len(),
-            holds: brokers.iter().map(|id| (*id, 0)).collect(),
-            leads: brokers.iter().map(|id| (*id, 0)).collect(),
-            most: wanted.div_ceil(brokers.len().max(1)),
-            racks,
-        }
-    }
-
-    /// Counts how many of `replicas` are in the same rack as `broker`.
-    fn beside(&self, broker: BrokerId, replicas: &[BrokerId]) -> usize {
-        let rack = self.racks.get(&broker).and_then(Option::as_ref);
-        let same = |other: &&BrokerId| {
-            rack.is_some() && self.racks.get(other).and_then(Option::as_ref) == rack
-        };
-        replicas.iter().filter(same).count()
-    }
-
-    /// Given a partition's current replicas in `now`, returns those that need not move. A replica
-    /// can stay if its broker is one of the plan's target brokers, and neither that broker nor its
-    /// rack would have more than an even share of replicas.
-    fn keep(&mut self, now: &[BrokerId]) -> Vec<BrokerId> {
-        let allowed = now.len().div_ceil(self.rack_count.max(1)).max(1);
-        let mut stay = Vec::new();
-        for replica in now {
-            let fits = self.beside(*replica, &stay) < allowed;
-            match self.holds.get_mut(replica) {
-                Some(held) if *held < self.most && fits => {
-                    *held += 1;
-                    stay.push(*replica);
-                }
-                _ => {}
-            }
-        }
-        stay
-    }
-
-    /// Adds brokers to `replicas` until it has `factor` entries. Prefers racks that the partition
-    /// does not use yet, then the least loaded brokers, and breaks ties round-robin.
-    fn fill(&mut self, mut replicas: Vec<BrokerId>, factor: usize, turn: usize) -> Vec<BrokerId> {
-        while replicas.len() < factor {
-            let count = self.holds.len();
-            let next = self
-                .holds
-                .iter()
-                .enumerate()
-                .filter(|(_, (id, _))| !replicas.contains(id))
-                .min_by_key(|(place, (id, held))| {
-                    let by_turns = (place + count - turn % count) % count;
-                    (self.beside(**id, &replicas), **held, by_turns)
-                })
-                .map(|(_, (id, _))| *id)
-                .expect("there are at least as many brokers as replicas");
-            *self.holds.entry(next).or_default() += 1;
-            replicas.push(next);
-        }
-        replicas
-    }
-
-    /// Chooses the preferred leader and moves it to the front of `replicas`. The current one
-    /// (`present`) is kept if it leads fewer than `most` partitions so far. Otherwise the replica
-    /// with the fewest leaderships is chosen.
-    fn lead(
-        &mut self,
-        mut replicas: Vec<BrokerId>,
-        present: Option<BrokerId>,
-        most: usize,
-    ) -> Vec<BrokerId> {
-        let leads = |id: &BrokerId| self.leads.get(id).copied().unwrap_or_default();
-        let stays = present.filter(|id| replicas.contains(id) && leads(id) < most);
-        let leader = stays.or_else(|| replicas.iter().copied().min_by_key(|id| leads(id)));
-        if let Some(leader) = leader {
-            *self.leads.entry(leader).or_default() += 1;
-            replicas.retain(|replica| *replica != leader);
-            replicas.insert(0, leader);
-        }
-        replicas
-    }
 }

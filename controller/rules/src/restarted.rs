@@ -138,10 +138,10 @@ impl<'a> Candidates<'a> {
     fn change(&self, leader: BrokerId, isr: Vec<BrokerId>, cause: &str) -> Option<PartitionChange> {
         let elected = Elected {
             leader: Some(leader),
-            elr: election::elr_for_isr(self.partition, &isr, self.config.min_isr),
+            elr: election::elr_for_isr(self.partition, &isr, &self.config.min_isr),
             isr,
             unclean: false,
         };
-        election::change(self.key.0, self.key.1, self.partition, &elected, cause)
+        election::change(self.image, self.key, self.partition, &elected, cause)
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::MinIsr;
+use kuorum_metadata::image::{MetadataImage, PartitionImage};
 use kuorum_metadata::log_state::LogState;
-use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic};
+use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, PartitionIndex};
 
 use super::election::Eligibility;
 use super::impairments::{Impairment, Impairments};
@@ -22,21 +23,96 @@ pub struct Partitions {
     pub sample: Vec<String>,
 }
 
-/// The partitions that would be below `min.insync.replicas` without one broker.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AtRisk {
-    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now,
-    /// because some of their other replicas are out of sync. Waiting for those replicas removes the
-    /// risk.
-    pub too_few_in_sync: Partitions,
-    /// The partitions that need all of their replicas to meet `min.insync.replicas`.
-    pub too_few_replicas: Partitions,
+impl Partitions {
+    fn add(&mut self, topic: &str, index: PartitionIndex, sample: usize) {
+        self.count += 1;
+        if self.sample.len() < sample {
+            self.sample.push(format!("{topic}-{index}"));
+        }
+    }
 }
 
-/// For each broker that cannot stop safely, returns the partitions that would fall below
-/// `min.insync.replicas`, naming at most `sample` of them. Brokers for which `is_silent` returns
-/// true do not count as in sync. Nor can an impaired replica stand in for a sound one. It can for
-/// another impaired one, so that brokers whose disks are all full can be restarted in turn.
+/// The partitions whose ISR would be below its [minimum](MinIsr) if some brokers stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AtRisk {
+    /// The partitions that would fall below the minimum because some of their other replicas are
+    /// out of sync. Waiting for those replicas removes the risk.
+    pub too_few_in_sync: Partitions,
+    /// The partitions whose other replicas are too few for `min.insync.replicas`.
+    pub too_few_replicas: Partitions,
+    /// The partitions whose other replicas are enough, but in too few racks for `min.insync.racks`.
+    pub too_few_racks: Partitions,
+}
+
+/// One partition, as a stop check sees it.
+struct Checked<'a> {
+    topic: &'a str,
+    index: PartitionIndex,
+    partition: &'a PartitionImage,
+    min_isr: MinIsr,
+    /// The ISR members that are active and in contact with the controller.
+    up: Vec<BrokerId>,
+    impaired: Vec<BrokerId>,
+}
+
+impl Checked<'_> {
+    /// Returns the list of [`AtRisk`] that this partition belongs in if the brokers `stopping` stop,
+    /// or `None` if it keeps its minimum ISR.
+    fn risk(&self, stopping: &[BrokerId]) -> Option<fn(&mut AtRisk) -> &mut Partitions> {
+        let replicas = &self.partition.replicas;
+        let mut own = replicas.iter().filter(|id| stopping.contains(id));
+        let are_impaired = own.all(|id| self.impaired.contains(id));
+        let stays = |id: &&BrokerId| !stopping.contains(id);
+        let can_stand_in = |id: &&BrokerId| are_impaired || !self.impaired.contains(id);
+        if (self.min_isr).is_met_by(self.up.iter().filter(stays).filter(can_stand_in)) {
+            return None;
+        }
+        let others = replicas.iter().filter(stays);
+        Some(if self.min_isr.is_met_by(others.clone()) {
+            |risk| &mut risk.too_few_in_sync
+        } else if others.count() < self.min_isr.replicas {
+            |risk| &mut risk.too_few_replicas
+        } else {
+            |risk| &mut risk.too_few_racks
+        })
+    }
+}
+
+/// Returns all partitions. Internal topics come last, so that they do not fill a sample.
+fn checked_partitions<'a>(
+    image: &'a MetadataImage,
+    impairments: &'a Impairments,
+    is_silent: &'a impl Fn(BrokerId) -> bool,
+) -> impl Iterator<Item = Checked<'a>> {
+    let (internal, others): (Vec<_>, Vec<_>) =
+        image.topics().partition(|it| it.name.starts_with("__"));
+    others.into_iter().chain(internal).flat_map(move |topic| {
+        topic.partitions.iter().map(move |(index, partition)| {
+            let is_up = |id: &BrokerId| image.is_active(*id) && !is_silent(*id);
+            let is_impaired = |id: &BrokerId| {
+                let impairment = impairments.of(image, (topic.id, *index), partition, *id);
+                !matches!(impairment, None | Some(Impairment::LinkDown))
+            };
+            Checked {
+                topic: &topic.name,
+                index: *index,
+                partition,
+                min_isr: MinIsr::of(image, &topic.name, partition),
+                up: partition.isr.iter().copied().filter(is_up).collect(),
+                impaired: (partition.replicas.iter().copied().filter(is_impaired)).collect(),
+            }
+        })
+    })
+}
+
+fn is_in_service(image: &MetadataImage, id: BrokerId) -> bool {
+    image.broker(id).is_some_and(|broker| !broker.fenced)
+}
+
+/// For each broker that cannot stop safely, returns the partitions that would fall below their
+/// minimum ISR, naming at most `sample` of them. Brokers for which `is_silent` returns true do not
+/// count as in sync. Nor can an impaired replica stand in for a sound one. It can for another
+/// impaired one, so that brokers whose disks are all full can be restarted in turn.
 ///
 /// This includes a broker that is still catching up on such a partition, because stopping it would
 /// keep the partition below the minimum for longer. A fenced broker is safe to stop, because it is
@@ -48,38 +124,32 @@ pub fn at_risk(
     sample: usize,
 ) -> BTreeMap<BrokerId, AtRisk> {
     let mut found: BTreeMap<BrokerId, AtRisk> = BTreeMap::new();
-    let is_up = |id: &&BrokerId| image.is_active(**id) && !is_silent(**id);
-    // Internal topics come last, so that they do not fill the sample.
-    let (internal, others): (Vec<_>, Vec<_>) =
-        image.topics().partition(|it| it.name.starts_with("__"));
-    for topic in others.into_iter().chain(internal) {
-        let configured = image.min_insync_replicas(&topic.name);
-        for (index, partition) in &topic.partitions {
-            let needed = configured.min(partition.replication_factor());
-            let is_sound = |id: &&BrokerId| {
-                let impairment = impairments.of(image, (topic.id, *index), partition, **id);
-                matches!(impairment, None | Some(Impairment::LinkDown))
-            };
-            if partition.isr.iter().filter(is_up).filter(is_sound).count() > needed {
-                continue;
+    for checked in checked_partitions(image, impairments, &is_silent) {
+        let replicas = checked.partition.replicas.iter().copied();
+        for id in replicas.filter(|id| is_in_service(image, *id)) {
+            if let Some(list) = checked.risk(&[id]) {
+                list(found.entry(id).or_default()).add(checked.topic, checked.index, sample);
             }
-            for id in &partition.replicas {
-                let others = partition.isr.iter().filter(|other| *other != id);
-                let others = others.filter(|other| is_sound(other) || !is_sound(&id));
-                let is_fenced = image.broker(*id).is_none_or(|broker| broker.fenced);
-                if is_fenced || others.filter(is_up).count() >= needed {
-                    continue;
-                }
-                let risk = found.entry(*id).or_default();
-                let partitions = match partition.replicas.len() > needed {
-                    true => &mut risk.too_few_in_sync,
-                    false => &mut risk.too_few_replicas,
-                };
-                partitions.count += 1;
-                if partitions.sample.len() < sample {
-                    partitions.sample.push(format!("{}-{index}", topic.name));
-                }
-            }
+        }
+    }
+    found
+}
+
+/// Like [`at_risk`], for `brokers` that stop together, such as those of one rack.
+pub fn at_risk_together(
+    image: &MetadataImage,
+    impairments: &Impairments,
+    is_silent: impl Fn(BrokerId) -> bool,
+    brokers: &[BrokerId],
+    sample: usize,
+) -> AtRisk {
+    let mut found = AtRisk::default();
+    for checked in checked_partitions(image, impairments, &is_silent) {
+        let mut replicas = checked.partition.replicas.iter();
+        if replicas.any(|id| brokers.contains(id) && is_in_service(image, *id))
+            && let Some(list) = checked.risk(brokers)
+        {
+            list(&mut found).add(checked.topic, checked.index, sample);
         }
     }
     found

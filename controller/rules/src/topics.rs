@@ -20,8 +20,8 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use super::configs;
 use super::placement::Placer;
-use super::reassignment;
-use super::{Decision, Random, floor, mirrored_topics};
+use super::racks::RackSettings;
+use super::{Decision, Random, floor, mirrored_topics, reassignment, waivers};
 
 /// Maximum topic name length. Directory names consist of topic and partition, and file systems
 /// limit them to 255 bytes.
@@ -119,6 +119,7 @@ fn create_checked(
 struct Plan {
     replicas: Vec<Vec<BrokerId>>,
     configs: BTreeMap<String, String>,
+    racks: RackSettings,
 }
 
 impl Plan {
@@ -146,7 +147,12 @@ impl Plan {
             .into_iter()
             .enumerate()
             .map(move |(index, replicas)| {
-                new_partition(image, topic_id, index as PartitionIndex, replicas)
+                new_partition(
+                    image,
+                    (topic_id, index as PartitionIndex),
+                    &self.racks,
+                    replicas,
+                )
             });
         std::iter::once(topic).chain(configs).chain(partitions)
     }
@@ -160,12 +166,22 @@ fn plan(
 ) -> Result<Plan, Refusal> {
     let configs = initial_configs(image, topic)?;
     let left = budget.saturating_sub(1 + configs.len());
+    let racks = RackSettings::of_new(image, &configs);
+    let mut trial = placer.trial(&topic.name, racks.clone());
     let replicas = if topic.assignments.is_empty() {
-        automatic(image, topic, placer, left)?
+        automatic(image, topic, &mut trial, left)?
     } else {
-        manual(image, topic, placer, left)?
+        manual(image, topic, &mut trial, left)?
     };
-    Ok(Plan { replicas, configs })
+    for (index, assignment) in (0..).zip(&replicas) {
+        racks.check_assignment(image, (&topic.name, index), assignment)?;
+    }
+    *placer = trial;
+    Ok(Plan {
+        replicas,
+        configs,
+        racks,
+    })
 }
 
 fn initial_configs(
@@ -276,17 +292,14 @@ fn automatic(
         }
     };
     check_budget(partitions as usize, budget)?;
-    let mut trial = placer.trial(&topic.name);
-    let mut placed = trial.place_all(partitions as usize, factor as usize);
+    let mut placed = placer.place_all(partitions as usize, factor as usize);
     if let Err(refusal) = &mut placed
         && refusal.code == ErrorCode::InvalidReplicationFactor
         && topic.replication_factor == -1
     {
         refusal.message = format!("{} ({factor_key}={factor})", refusal.message);
     }
-    let replicas = placed?;
-    *placer = trial;
-    Ok(replicas)
+    placed
 }
 
 pub(super) fn check_budget(partitions: usize, budget: usize) -> Result<(), Refusal> {
@@ -332,12 +345,10 @@ fn manual(
     }
     let replicas: Vec<Vec<BrokerId>> = by_index.into_values().cloned().collect();
     let factor = replicas.first().map_or(0, Vec::len);
-    let mut trial = placer.trial(&topic.name);
     for assignment in &replicas {
         check_assignment(image, assignment, factor)?;
-        trial.take(assignment)?;
+        placer.take(assignment)?;
     }
-    *placer = trial;
     Ok(replicas)
 }
 
@@ -388,22 +399,25 @@ pub(super) fn partition<'a>(
         })
 }
 
-/// Builds the record for a new partition. Its active replicas form the ISR, and the first of them
-/// leads.
+/// Builds the record for a new partition. Its active replicas form the ISR, except those in a
+/// waived rack, and the first of them leads.
 ///
 /// Each replica's log directory is left unassigned until its broker reports it, even if the broker
 /// has only one directory. If it were assigned now, a broker that restarts before creating the log
 /// would appear to have lost it.
 pub(super) fn new_partition(
     image: &MetadataImage,
-    topic_id: TopicId,
-    partition: PartitionIndex,
+    (topic_id, partition): (TopicId, PartitionIndex),
+    racks: &RackSettings,
     replicas: Vec<BrokerId>,
 ) -> MetadataRecord {
+    let waived_rack = waivers::for_new_partition(image, racks.required(replicas.len()), &replicas);
+    let is_waived =
+        |id| waived_rack.is_some() && image.confirmed_rack(id) == waived_rack.as_deref();
     let isr: Vec<BrokerId> = replicas
         .iter()
         .copied()
-        .filter(|replica| image.is_active(*replica))
+        .filter(|replica| image.is_active(*replica) && !is_waived(*replica))
         .collect();
     let is_out = |replica: &&BrokerId| !isr.contains(replica);
     MetadataRecord::Partition(PartitionRecord {
@@ -418,6 +432,7 @@ pub(super) fn new_partition(
             .or(isr.first())
             .copied(),
         isr,
+        waived_rack,
         ..PartitionRecord::of(topic_id, partition, replicas)
     })
 }

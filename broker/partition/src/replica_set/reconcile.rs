@@ -326,10 +326,13 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Applies a replica's assignment from the image. `cause` is for logging.
     pub fn assign(&self, shell: &S, image: &MetadataImage, key: Key, cause: &str) {
-        let (Some(partition), Some(hosted)) = (image.partition(key.0, key.1), self.get(key)) else {
+        let (Some(topic), Some(hosted)) = (image.topic_by_id(key.0), self.get(key)) else {
             return;
         };
-        let assignment = Assignment::of(image, partition);
+        let Some(partition) = topic.partition(key.1) else {
+            return;
+        };
+        let assignment = Assignment::of(image, &topic.name, partition);
         let now = shell.now();
         let (before, after) = shell.with(&hosted, |replica, fx| {
             let before = (replica.is_leader(), replica.leader_hint());
@@ -352,7 +355,7 @@ impl<S: Shell> ReplicaSet<S> {
             (before, (replica.is_leader(), replica.leader_hint()))
         });
         if before != after {
-            info!(target: LOGGER, topic = image.topic_by_id(key.0).map(|topic| topic.name.as_str()),
+            info!(target: LOGGER, topic = topic.name.as_str(),
                 partition = key.1,
                 leader = partition.leader.map(|leader| leader.0),
                 leader_epoch = partition.leader_epoch.0,

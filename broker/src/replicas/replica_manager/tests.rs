@@ -512,7 +512,7 @@ fn who_may_join_an_isr() {
         };
         image.apply_records(4, &[record, topic, partition]);
         let partition = image.partition(topic_id, 0).expect("it was made");
-        let standing = Assignment::of(&image, partition).registrations;
+        let standing = Assignment::of(&image, "", partition).registrations;
         let of_two = standing.get(&BrokerId(2)).map(|standing| standing.may_join);
         assert_eq!(of_two, may_join, "{name}");
     }

@@ -44,6 +44,9 @@ pub(super) fn log_records(
             } => tracing::info!(
                 %controller_epoch, broker = %broker_id, decommissioning, "broker's decommission changed"
             ),
+            MetadataRecord::BrokerFormerRack { broker_id, rack } => tracing::info!(
+                %controller_epoch, broker = %broker_id, former_rack = rack, "broker's rack changed or confirmed"
+            ),
             MetadataRecord::Topic { name, topic_id } => {
                 tracing::info!(%controller_epoch, topic = name, %topic_id, "topic created");
             }

@@ -57,7 +57,7 @@ impl Trigger {
 
 /// Runs the balancer, planning and starting moves, until dropped.
 pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
-    let mut last: Option<(Trigger, Monotonic)> = None;
+    let mut last: Option<(Trigger, MetadataImage, Monotonic)> = None;
     loop {
         clock.next_tick(POLL_INTERVAL).await;
         let Some((image, standings)) = active.standings(None) else {
@@ -66,12 +66,11 @@ pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
         };
         let trigger = Trigger::of(&image, &standings);
         let now = clock.now().monotonic;
-        if last
-            .as_ref()
-            .is_none_or(|(known, due)| *known != trigger || now >= *due)
-        {
+        if last.as_ref().is_none_or(|(known, planned, due)| {
+            *known != trigger || image.preferred_racks_changed_since(planned) || now >= *due
+        }) {
             let pause = plan_and_start(&active, &broker_client, &image).await;
-            last = Some((trigger, now + pause));
+            last = Some((trigger, image, now + pause));
         }
     }
 }

@@ -26,6 +26,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The lowest replication factor that a topic can be given, at creation or by a later change. Kuorum only.";
     "topic.floor.min.insync.replicas", int(1), Null,
         "The lowest `min.insync.replicas` that a topic can be given, at creation or by a later change. Kuorum only.";
+    "topic.floor.min.insync.racks", int(1), Null,
+        "The lowest `min.insync.racks` that a topic can be given, at creation or by a later change. Kuorum only.";
     "topic.floor.acks.durability", Choice(&["flushed", "page.cache"]), Null,
         "With `flushed`, no topic can be created with or changed to `acks.durability=page.cache`. Kuorum only.";
     "topic.floor.exempt", List, Null,

@@ -4,7 +4,7 @@
 //! `log.retention.bytes` for `retention.bytes`. A synonym has the same type, default and
 //! description as the topic setting, unless `cluster.rs` declares it separately.
 
-use super::key::Kind::{Boolean, Double, Level, ListOf, Replicas};
+use super::key::Kind::{Boolean, Double, Level, List, ListOf, Replicas};
 use super::key::{ConfigKey, LONG_MAX, Synonym, int, is, long, range};
 use super::table::{FromValue, choice, keys, settings};
 use super::value::items;
@@ -189,6 +189,10 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
         "Whether share groups may write their dead letters to this topic.";
     "follower.replication.throttled.replicas", Replicas, "",
         "The replicas that `follower.replication.throttled.rate` applies to.";
+    "leader.preferred.racks", List, "",
+        "The racks in which partitions should be led, the most preferred first. The balancer orders each partition's \
+         replicas by this list, in every `balancer.mode`. Needs `kuorum.version` 6. Kuorum only.",
+        synonyms(&[is("leader.preferred.racks")]);
     "leader.replication.throttled.replicas", Replicas, "",
         "The replicas that `leader.replication.throttled.rate` applies to.";
     "local.retention.bytes", long(-2), "-2",
@@ -203,6 +207,11 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
         "Only the default is accepted: limiting the decompressed size of a record is not supported.",
         only_default("limiting the decompressed size of a record is not supported"),
         synonyms(&[is("max.decompressed.message.bytes")]);
+    "min.insync.racks", int(1), "1",
+        "How many racks (`broker.rack`) must have a record before `acks=all` succeeds and consumers can read it. A \
+         topic's own value is refused if its replicas cannot meet it. An inherited value is capped at the number of \
+         replicas. Needs `kuorum.version` 6. Kuorum only.",
+        synonyms(&[is("min.insync.racks")]);
     "remote.copy.lag.bytes", long(-1), "-1", COPY_LAG, synonyms(&[is("log.remote.copy.lag.bytes")]);
     "remote.copy.lag.ms", long(-1), "0", COPY_LAG, synonyms(&[is("log.remote.copy.lag.ms")]);
     "remote.log.copy.disable", Boolean, "false",

@@ -146,6 +146,12 @@ impl MetadataImage {
                     delta.brokers_changed.insert(*broker_id);
                 }
             }
+            MetadataRecord::BrokerFormerRack { broker_id, rack } => {
+                if let Some(broker) = self.brokers.get_mut(broker_id) {
+                    Arc::make_mut(broker).former_rack.clone_from(rack);
+                    delta.brokers_changed.insert(*broker_id);
+                }
+            }
             MetadataRecord::Topic { name, topic_id } => {
                 let topic = TopicImage {
                     name: name.clone(),
@@ -176,6 +182,7 @@ impl MetadataImage {
                 }
                 for (index, partition) in &topic.partitions {
                     self.remove_load(&partition.replicas);
+                    self.replace_waiver(partition.waived_rack.as_ref(), None);
                     self.balancer_moves.remove(&(*topic_id, *index));
                 }
                 self.forget_replays_into(*topic_id);
@@ -193,10 +200,12 @@ impl MetadataImage {
                     .insert(partition.partition, image);
                 if let Some(before) = before {
                     self.remove_load(&before.replicas);
+                    self.replace_waiver(before.waived_rack.as_ref(), None);
                     self.balancer_moves
                         .remove(&(partition.topic_id, partition.partition));
                 }
                 self.add_load(&partition.replicas);
+                self.replace_waiver(None, partition.waived_rack.as_ref());
                 let key = (partition.topic_id, partition.partition);
                 delta.partitions_changed.insert(key);
                 delta.leader_causes.insert(key, CREATED.to_owned());
@@ -214,11 +223,15 @@ impl MetadataImage {
                 };
                 let partition = Arc::make_mut(partition);
                 let before = (change.replicas.as_ref()).map(|_| partition.replicas.clone());
+                let waived_before = partition.waived_rack.clone();
                 partition.change(change);
                 let goal = change.balancer_goal.filter(|_| partition.is_reassigning());
                 if let (Some(before), Some(replicas)) = (before, &change.replicas) {
                     self.remove_load(&before);
                     self.add_load(replicas);
+                }
+                if let Some(waived) = &change.waived_rack {
+                    self.replace_waiver(waived_before.as_ref(), waived.as_ref());
                 }
                 let key = (change.topic_id, change.partition);
                 if let Some(goal) = goal {
@@ -465,6 +478,7 @@ impl MetadataImage {
     }
 
     fn register_broker(&mut self, offset: i64, register: &RegisterBroker) {
+        let before = self.brokers.get(&register.broker_id);
         let broker = BrokerImage {
             id: register.broker_id,
             incarnation_id: register.incarnation_id,
@@ -472,17 +486,12 @@ impl MetadataImage {
             listeners: register.listeners.clone(),
             http: register.http.clone(),
             rack: register.rack.clone(),
+            former_rack: before.and_then(|before| before.former_rack.clone()),
             directories: register.directories.clone(),
             fenced: register.fenced,
             in_controlled_shutdown: register.in_controlled_shutdown,
-            draining: self
-                .brokers
-                .get(&register.broker_id)
-                .is_some_and(|before| before.draining),
-            decommissioning: self
-                .brokers
-                .get(&register.broker_id)
-                .is_some_and(|before| before.decommissioning),
+            draining: before.is_some_and(|before| before.draining),
+            decommissioning: before.is_some_and(|before| before.decommissioning),
             version: register.version.clone(),
             last_report: register.last_report,
             replica_limit: register.replica_limit,
@@ -546,6 +555,10 @@ impl PartitionImage {
             &mut self.original_replicas,
             change.original_replicas.as_ref(),
         );
+        if let Some(rack) = &change.waived_rack {
+            self.waived_rack.clone_from(rack);
+        }
+        self.spread_reduced = change.spread_reduced.unwrap_or(self.spread_reduced);
     }
 }
 
@@ -572,6 +585,8 @@ impl From<&PartitionRecord> for PartitionImage {
             adding_replicas: record.adding_replicas.clone(),
             removing_replicas: record.removing_replicas.clone(),
             original_replicas: record.original_replicas.clone(),
+            waived_rack: record.waived_rack.clone(),
+            spread_reduced: record.spread_reduced,
         }
     }
 }

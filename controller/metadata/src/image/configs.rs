@@ -207,6 +207,9 @@ impl MetadataImage {
     pub fn describe_topic(&self, topic: &str) -> Vec<EffectiveValue> {
         let overrides = self.configs.get(&ConfigResource::Topic(topic.to_owned()));
         topic_keys()
+            // Some tools write back every setting that they have read, so omit those that would be
+            // refused.
+            .filter(|key| self.allows_setting(key.name))
             .map(|key| {
                 let mut synonyms: Vec<ConfigSynonym> = Vec::new();
                 if let Some(value) = overrides.and_then(|overrides| overrides.get(key.name)) {

@@ -12,6 +12,7 @@ mod mirror_access;
 mod mirror_groups;
 mod mirrors;
 pub mod quotas;
+mod racks;
 mod snapshot_records;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ pub use apply::Applied;
 pub use configs::{ConfigSource, ConfigSynonym, EffectiveValue, is_internal_topic};
 pub use mirrors::{MirrorPhase, MirrorTopicImage};
 pub use quotas::{ClientQuota, Quotas};
+pub use racks::{MIN_INSYNC_RACKS, PREFERRED_RACKS, RACK_SETTINGS};
 
 use crate::log_state::LogState;
 use crate::record::{
@@ -59,6 +61,9 @@ pub const INTEGRITY_LEVEL: i16 = 4;
 /// The level of [`KUORUM_VERSION`] from which nodes may store data that release 0.4.0 (commit
 /// 3fc22a2) cannot read, or would ignore.
 pub const RESTORE_LEVEL: i16 = 5;
+/// The level of [`KUORUM_VERSION`] from which nodes may store data that release 0.5.0 (commit
+/// bae244e3) cannot read, or would ignore, such as `min.insync.racks`.
+pub const RACKS_LEVEL: i16 = 6;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +78,8 @@ pub struct MetadataImage {
     pub(crate) topics: OrdMap<TopicId, Arc<TopicImage>>,
     /// Replica counts per broker, derived from `topics`. Brokers without replicas have no entry.
     pub(crate) loads: OrdMap<BrokerId, BrokerLoad>,
+    /// For each rack that is given up, the number of partitions that waive it. Derived from `topics`.
+    waivers: OrdMap<String, usize>,
     pub(crate) topic_ids: OrdMap<String, TopicId>,
     /// The running reassignments that the balancer started.
     pub(crate) balancer_moves: OrdMap<(TopicId, PartitionIndex), BalancerGoal>,
@@ -105,6 +112,9 @@ pub struct BrokerImage {
     /// The `host:port` of the broker's health and metrics endpoints.
     pub http: String,
     pub rack: Option<String>,
+    /// The broker's earlier rack, if the broker has registered with another or with none while
+    /// `min.insync.racks` applied to it, and no operator has confirmed the change.
+    pub former_rack: Option<String>,
     /// The broker's online log directories.
     pub directories: Vec<DirectoryId>,
     /// Whether the broker is fenced. A fenced broker leads no partition, and can remain in a
@@ -161,6 +171,12 @@ pub struct PartitionImage {
     pub removing_replicas: Vec<BrokerId>,
     /// While a reassignment runs: the replicas to go back to if it is cancelled, in their order.
     pub original_replicas: Vec<BrokerId>,
+    /// The rack without which the partition may commit records, because an operator has given the
+    /// rack up.
+    pub waived_rack: Option<String>,
+    /// Whether the balancer replaced a replica with one in a more crowded rack, and has not undone
+    /// that yet.
+    pub spread_reduced: bool,
 }
 
 /// The number of replicas assigned to a broker.
@@ -222,6 +238,7 @@ impl Default for MetadataImage {
             brokers: OrdMap::new(),
             topics: OrdMap::new(),
             loads: OrdMap::new(),
+            waivers: OrdMap::new(),
             topic_ids: OrdMap::new(),
             balancer_moves: OrdMap::new(),
             deleted_topics: Vector::new(),
@@ -603,6 +620,16 @@ impl PartitionImage {
         let leaves = |replica: &BrokerId| self.removing_replicas.contains(replica);
         let replicas = self.replicas.iter().copied();
         replicas.filter(|replica| !leaves(replica)).collect()
+    }
+
+    /// Returns the replicas from before the running reassignment, or the current replicas if there
+    /// is none.
+    pub fn originals(&self) -> Vec<BrokerId> {
+        if !self.original_replicas.is_empty() {
+            return self.original_replicas.clone();
+        }
+        let is_old = |replica: &&BrokerId| !self.adding_replicas.contains(replica);
+        self.replicas.iter().filter(is_old).copied().collect()
     }
 
     /// Returns the number of replicas, not counting those that a running reassignment removes. The

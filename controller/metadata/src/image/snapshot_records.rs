@@ -43,6 +43,12 @@ impl MetadataImage {
                     draining: true,
                 });
             }
+            if broker.former_rack.is_some() {
+                records.push(MetadataRecord::BrokerFormerRack {
+                    broker_id: broker.id,
+                    rack: broker.former_rack.clone(),
+                });
+            }
             if broker.decommissioning {
                 records.push(MetadataRecord::BrokerDecommission {
                     broker_id: broker.id,
@@ -243,6 +249,8 @@ impl PartitionImage {
             adding_replicas: self.adding_replicas.clone(),
             removing_replicas: self.removing_replicas.clone(),
             original_replicas: self.original_replicas.clone(),
+            waived_rack: self.waived_rack.clone(),
+            spread_reduced: self.spread_reduced,
         }
     }
 }

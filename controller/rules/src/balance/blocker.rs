@@ -33,6 +33,7 @@ pub enum Obstacle {
     OperatorMove,
     NoBroker,
     NoRoom,
+    TooFewRacks,
     SizesUnknown,
     DiskFull,
     ReplicaOut,
@@ -50,6 +51,7 @@ impl Obstacle {
             Self::OperatorMove => "OPERATOR_MOVE",
             Self::NoBroker => "NO_BROKER",
             Self::NoRoom => "NO_ROOM",
+            Self::TooFewRacks => "TOO_FEW_RACKS",
             Self::SizesUnknown => "SIZES_UNKNOWN",
             Self::DiskFull => "DISK_FULL",
             Self::ReplicaOut => "REPLICA_OUT",
@@ -91,6 +93,10 @@ impl fmt::Display for Obstacle {
                 f,
                 "every broker that could take a replica would pass its replica limit or fill \
                  {HEALING_LIMIT} % of its disk: add a broker or free some space"
+            ),
+            Self::TooFewRacks => f.write_str(
+                "the brokers that could take a replica are in too few racks for min.insync.racks: \
+                 add or start a broker in the missing rack, or lower that setting",
             ),
             Self::SizesUnknown => f.write_str(
                 "the leader or the possible targets have not reported their sizes: if this lasts, \

@@ -2,7 +2,7 @@
 //! records.
 
 use kuorum_metadata::Refusal;
-use kuorum_metadata::image::{KUORUM_VERSION, MetadataImage, OPERATIONS_LEVEL};
+use kuorum_metadata::image::{KUORUM_VERSION, MetadataImage, OPERATIONS_LEVEL, PartitionImage};
 use kuorum_metadata::record::MetadataRecord;
 use kuorum_metadata::usage::Usage;
 use kuorum_protocol::error_code::ErrorCode;
@@ -11,7 +11,8 @@ use kuorum_protocol::{BrokerId, Now};
 use super::blocker::Obstacle;
 use super::settings::{Mode, Settings};
 use super::standings::{Standing, Standings};
-use super::{Plan, plan};
+use super::{BalancerGoal, Move, Plan, plan};
+use crate::racks::{RackSettings, Spread};
 use crate::{Decision, Heartbeats, brokers, reassignment, registrations};
 
 /// The maximum number of partitions listed in an error message.
@@ -21,8 +22,8 @@ const MAX_NAMED: usize = 5;
 /// started.
 ///
 /// The plan was computed from the metadata image `planned` while the controller kept handling
-/// requests, so `image` may be newer. A move is skipped if its partition has changed since. All
-/// moves are skipped if the brokers or the balancer's settings have changed, or while the cluster
+/// requests, so `image` may be newer. A move is skipped if its partition or its topic's rack settings
+/// have changed since. All moves are skipped if the brokers or the balancer's settings have changed, or while the cluster
 /// is being recovered from a lost quorum, because its metadata may then be out of date.
 pub fn start(
     image: &MetadataImage,
@@ -35,10 +36,13 @@ pub fn start(
     if is_stale || image.recovery().is_some() {
         return Decision::unchanged(0);
     }
-    let begin = |wanted: &super::Move| {
+    let spread = Spread::new(image);
+    let begin = |wanted: &Move| {
         let topic = image.topic_by_id(wanted.topic_id)?;
         let partition = topic.partition(wanted.partition)?;
-        if planned.partition(topic.id, wanted.partition) != Some(partition) {
+        if planned.partition(topic.id, wanted.partition) != Some(partition)
+            || RackSettings::of(planned, &topic.name) != RackSettings::of(image, &topic.name)
+        {
             return None;
         }
         let mut change = reassignment::begin(
@@ -50,6 +54,8 @@ pub fn start(
             &wanted.replicas,
         )?;
         change.balancer_goal = Some(wanted.goal);
+        let is_reduced = image.supports_racks() && is_spread_reduced(&spread, partition, wanted);
+        change.spread_reduced = (is_reduced != partition.spread_reduced).then_some(is_reduced);
         change.cause = format!("balancer: {}", wanted.goal.purpose());
         Some(MetadataRecord::PartitionChange(change))
     };
@@ -59,6 +65,14 @@ pub fn start(
         records.extend(brokers::unregister(image, soft, *broker, now).records);
     }
     Decision { records, response }
+}
+
+/// Whether a partition must be spread over the racks again after the move `wanted`.
+fn is_spread_reduced(spread: &Spread<'_>, partition: &PartitionImage, wanted: &Move) -> bool {
+    let replaces = matches!(wanted.goal, BalancerGoal::Heal | BalancerGoal::Decommission);
+    let crowds = spread.crowding(&wanted.replicas) > spread.crowding(&partition.target_replicas());
+    let is_restored = wanted.goal == BalancerGoal::Rack && !spread.can_improve(&wanted.replicas);
+    replaces && crowds || partition.spread_reduced && !is_restored
 }
 
 /// Marks a broker as decommissioning, so that the balancer moves all its replicas away and it gets
@@ -110,7 +124,10 @@ pub fn decommission(
     let blockers = plan(&after, standings, usage, settings).blockers;
     let nowhere = blockers.iter().find(|blocker| {
         blocker.broker == Some(id)
-            && matches!(blocker.obstacle, Obstacle::NoBroker | Obstacle::NoRoom)
+            && matches!(
+                blocker.obstacle,
+                Obstacle::NoBroker | Obstacle::NoRoom | Obstacle::TooFewRacks
+            )
     });
     if let Some(blocker) = nowhere {
         let names = blocker.partitions.iter().filter_map(|(topic_id, index)| {

@@ -1,5 +1,6 @@
 //! Plans the replica moves of `balancer.mode=balance`, which relieve overfull disks, spread
-//! replicas across racks, and even out replica counts and preferred leaders.
+//! replicas across racks, and even out replica counts and preferred leaders. The mode `heal`
+//! uses only [`restore_spread`].
 //!
 //! Replicas are moved one at a time, and only in partitions whose replicas are all in sync.
 
@@ -47,8 +48,20 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
 /// Where several replicas of a partition share a rack, moves them to racks that hold fewer replicas
 /// of that partition.
 pub(super) fn spread_over_racks(model: &mut Model<'_>) {
+    spread(model, 0..model.parts.len());
+}
+
+/// Like [`spread_over_racks`], but only for the partitions whose spread the balancer itself has
+/// reduced. Assignments that an operator chose stay as they are.
+pub(super) fn restore_spread(model: &mut Model<'_>) {
+    let is_reduced = |part: &usize| model.parts[*part].image.spread_reduced;
+    let parts = Vec::from_iter((0..model.parts.len()).filter(is_reduced));
+    spread(model, parts);
+}
+
+fn spread(model: &mut Model<'_>, parts: impl IntoIterator<Item = usize>) {
     let serving = serving(model);
-    for position in 0..model.parts.len() {
+    for position in parts {
         if model.is_saturated() {
             return;
         }
@@ -90,7 +103,8 @@ pub(super) fn even_out_brokers(model: &mut Model<'_>) {
 }
 
 /// Evens out the preferred leaders by reordering replica lists, which copies no data. This step
-/// waits until all other moves have finished, because they also change the preferred leaders.
+/// waits until all other moves have finished, because they also change the preferred leaders. It
+/// keeps the order that `leader.preferred.racks` asks for.
 pub(super) fn even_out_leaders(model: &mut Model<'_>) {
     if model.copying > 0 {
         return;
@@ -99,7 +113,9 @@ pub(super) fn even_out_leaders(model: &mut Model<'_>) {
         let part = &model.parts[position];
         let is_serving = |node: usize| model.nodes[node].standing == Standing::Serving;
         let preferred = |rank: usize| model.nodes[part.replicas[rank]].preferred;
-        let followers = (1..part.replicas.len()).filter(|rank| is_serving(part.replicas[*rank]));
+        let rack_rank = |rank: usize| model.rack_rank(part, part.replicas[rank]);
+        let followers = (1..part.replicas.len())
+            .filter(|rank| is_serving(part.replicas[*rank]) && rack_rank(*rank) == rack_rank(0));
         if let Some(rank) = followers.min_by_key(|rank| preferred(*rank))
             && preferred(rank) + 2 <= preferred(0)
             && is_serving(part.replicas[0])
@@ -144,7 +160,7 @@ fn even_out(
             let before = mates(source);
             let target = targets.iter().copied().find(|node| {
                 mates(*node) <= before
-                    && can_take(model, part, *node)
+                    && can_take(model, part, source, *node)
                     && model.topic_count(part.topic, *node) < model.topic_count(part.topic, source)
             })?;
             Some((position, replaced(part, source, target)))
@@ -189,9 +205,12 @@ fn movable_from(
     })
 }
 
-fn can_take(model: &Model<'_>, part: &Part<'_>, node: usize) -> bool {
+/// Whether the broker `node` can take the replica that is on the broker `source`.
+fn can_take(model: &Model<'_>, part: &Part<'_>, source: usize, node: usize) -> bool {
     let has_room = |size| model.nodes[node].has_room(size, BalancerGoal::Replicas);
-    !part.replicas.contains(&node) && part.size.is_some_and(has_room)
+    !part.replicas.contains(&node)
+        && part.size.is_some_and(has_room)
+        && model.keeps_min_racks(part, &replaced(part, source, node))
 }
 
 /// Chooses the broker to which the replica on `source` moves. Among the allowed brokers that can
@@ -204,7 +223,7 @@ fn best_target(
     is_allowed: impl Fn(usize) -> bool,
 ) -> Option<usize> {
     let targets = serving.iter().copied();
-    let targets = targets.filter(|node| can_take(model, part, *node) && is_allowed(*node));
+    let targets = targets.filter(|node| can_take(model, part, source, *node) && is_allowed(*node));
     targets.min_by_key(|node| {
         (
             model.rack_mates(*node, &part.replicas, source),

@@ -114,7 +114,10 @@ fn replace(model: &Model<'_>, part: usize, leaving: &[usize]) -> Result<Vec<usiz
         *replica = choose(model, part, &kept)?;
         kept.push(*replica);
     }
-    Ok(target)
+    match model.keeps_min_racks(part, &target) {
+        true => Ok(target),
+        false => Err(Obstacle::TooFewRacks),
+    }
 }
 
 #[cfg_attr(feature = "mutations", without(BalancerTakesOperatorMoves => false))]
@@ -128,9 +131,10 @@ fn has_leader(part: &Part<'_>) -> bool {
 }
 
 /// Chooses the broker for one new replica of a partition whose other replicas are on the brokers
-/// `kept`. It prefers a broker that still has a replica which a running move would remove, because
-/// no data needs to be copied there. If there is none, the brokers with enough room are compared by
-/// disk usage, rack, running moves and replica counts, in that order.
+/// `kept`. A rack that `min.insync.racks` needs comes first. Next it prefers a broker that still has a
+/// replica which a running move would remove, because no data needs to be copied there. If there is
+/// none, the brokers with enough room are compared by disk usage, rack, running moves and replica
+/// counts, in that order.
 fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, Obstacle> {
     let nodes = model.nodes.iter().enumerate();
     let candidates = nodes.filter(|(position, node)| {
@@ -151,6 +155,7 @@ fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, O
         .filter(|(_, node)| !must_copy(node) || node.has_room(size, BalancerGoal::Heal))
         .min_by_key(|(position, node)| {
             (
+                !model.adds_needed_rack(part, kept, *position),
                 must_copy(node),
                 !node.has_room(size, BalancerGoal::Disk),
                 model.rack_mates(*position, kept, *position),

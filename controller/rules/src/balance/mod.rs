@@ -7,6 +7,7 @@
 //! - Each move improves one goal and worsens no earlier one, so planning ends.
 //! - A move keeps the replication factor. It never touches a leaderless partition or an operator's
 //!   move, and a draining broker is neither its source nor its target.
+//! - No move takes a partition below its `min.insync.racks`.
 //! - No move starts while a third or more of the brokers are out.
 //! - The balancer writes no setting, so it never overwrites an operator's throttle.
 
@@ -15,6 +16,7 @@ mod decisions;
 mod even;
 mod heal;
 mod model;
+mod preferred_racks;
 mod settings;
 mod standings;
 
@@ -71,7 +73,7 @@ pub struct Move {
 }
 
 /// Plans the next replica moves. Moves off a broker that is being decommissioned are planned in
-/// every `balancer.mode`, including `off`.
+/// every `balancer.mode`, including `off`, and so is the order that `leader.preferred.racks` asks for.
 pub fn plan(
     image: &MetadataImage,
     standings: &Standings,
@@ -80,20 +82,23 @@ pub fn plan(
 ) -> Plan {
     let mut model = Model::new(image, standings, usage, settings);
     heal::replace_replicas(&mut model);
-    if settings.mode == Mode::Balance {
-        let goals = [
+    preferred_racks::order_replicas(&mut model);
+    let goals: &[fn(&mut Model<'_>)] = match settings.mode {
+        Mode::Off => &[],
+        Mode::Heal => &[even::restore_spread],
+        Mode::Balance => &[
             even::relieve_disks,
             even::spread_over_racks,
             even::even_out_topics,
             even::even_out_brokers,
             even::even_out_leaders,
-        ];
-        for goal in goals {
-            if model.queued > 0 || model.is_saturated() {
-                break;
-            }
-            goal(&mut model);
+        ],
+    };
+    for goal in goals {
+        if model.queued > 0 || model.is_saturated() {
+            break;
         }
+        goal(&mut model);
     }
     model.into_plan()
 }

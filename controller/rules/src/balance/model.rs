@@ -21,10 +21,12 @@ use super::{
     BalancerGoal, HEALING_LIMIT, MAX_MOVES, MAX_MOVES_PER_BROKER, Move, Plan, RELIEVED,
     TARGET_LIMIT,
 };
+use crate::racks::RackSettings;
 
 type PartitionKey = (TopicId, PartitionIndex);
 
 pub(super) struct Model<'a> {
+    image: &'a MetadataImage,
     pub settings: Settings,
     pub standings: &'a Standings,
     /// The brokers, by id.
@@ -83,6 +85,7 @@ pub(super) struct Part<'a> {
 
 pub(super) struct Topic {
     pub parts: Range<usize>,
+    pub racks: RackSettings,
     /// The number of the topic's replicas on each broker. It is computed lazily, because most plans
     /// need it for only a few topics.
     counts: OnceCell<Vec<u32>>,
@@ -151,6 +154,7 @@ impl<'a> Model<'a> {
             copying: 0,
         };
         let mut model = Self {
+            image,
             settings,
             standings,
             nodes: image.brokers().map(|broker| node(broker)).collect(),
@@ -169,6 +173,7 @@ impl<'a> Model<'a> {
             }
             model.topics.push(Topic {
                 parts: first..model.parts.len(),
+                racks: RackSettings::of(image, &topic.name),
                 counts: OnceCell::new(),
             });
         }
@@ -252,6 +257,30 @@ impl<'a> Model<'a> {
         replicas.iter().filter(is_mate).count()
     }
 
+    /// Returns the position of a broker's rack in the `leader.preferred.racks` of a partition's topic.
+    pub(super) fn rack_rank(&self, part: &Part<'_>, node: usize) -> usize {
+        (self.topics[part.topic].racks).rank(self.nodes[node].broker.rack.as_deref())
+    }
+
+    /// Whether a partition may move to the brokers `target`, as far as `min.insync.racks` goes.
+    #[cfg_attr(feature = "mutations", without(BalancerIgnoresMinRacks => true))]
+    pub(super) fn keeps_min_racks(&self, part: &Part<'_>, target: &[usize]) -> bool {
+        let racks = &self.topics[part.topic].racks;
+        racks.min <= 1 || !racks.is_broken_by(self.image, &part.image.replicas, &self.ids(target))
+    }
+
+    /// Whether a partition whose other replicas are on the brokers `kept` needs one more rack for
+    /// `min.insync.racks`, and the broker `node` would provide it.
+    pub(super) fn adds_needed_rack(&self, part: &Part<'_>, kept: &[usize], node: usize) -> bool {
+        let min = self.topics[part.topic].racks.min;
+        let count = |nodes: &[usize]| crate::racks::count(self.image, &self.ids(nodes));
+        min > 1 && count(kept) < min && count(&[kept, &[node]].concat()) > count(kept)
+    }
+
+    fn ids(&self, nodes: &[usize]) -> Vec<BrokerId> {
+        (nodes.iter().map(|node| self.nodes[*node].broker.id)).collect()
+    }
+
     /// Returns the brokers that must send or receive records if the partition is reassigned to the
     /// brokers `target`: the leader, and each new replica that is not in sync yet. Empty if there
     /// is nothing to copy.
@@ -317,10 +346,7 @@ impl<'a> Model<'a> {
                 topic_id: self.parts[part].topic_id,
                 partition: self.parts[part].index,
                 goal,
-                replicas: target
-                    .iter()
-                    .map(|node| self.nodes[*node].broker.id)
-                    .collect(),
+                replicas: self.ids(&target),
             });
         } else {
             self.queued += 1;

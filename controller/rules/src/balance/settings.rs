@@ -13,6 +13,7 @@ pub enum Mode {
     /// Moves replicas only off brokers that are being decommissioned.
     Off,
     /// Like `Off`, and also replaces the replicas of brokers and log directories that stay offline.
+    /// If that crowded a rack, the replicas are spread again once the lost rack is back.
     Heal,
     /// Like `Heal`, and also balances disk usage, rack placement, replica counts and preferred
     /// leaders.

@@ -179,7 +179,7 @@ impl ConfigFiles {
         self.brokers.retain(|id, _| image.broker(*id).is_some());
         let mut records = Vec::from_iter(self.update_unconfirmed(image, stage));
         let files = self.files(image);
-        for setting in SETTINGS.iter() {
+        for setting in SETTINGS.iter().filter(|it| image.allows_setting(it.name())) {
             let votes = Votes::count(setting, &files);
             let current = recorded(image, &ConfigResource::ControllerFile, setting);
             let chosen = match stage {

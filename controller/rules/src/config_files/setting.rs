@@ -54,6 +54,7 @@ impl Risk {
             | "share.coordinator.state.topic.replication.factor"
             | "transaction.state.log.replication.factor" => Self::ReplicationFactor,
             "min.insync.replicas"
+            | "min.insync.racks"
             | "share.coordinator.state.topic.min.isr"
             | "transaction.state.log.min.isr" => Self::MinIsr,
             "acks.durability" => Self::Unless("flushed"),

@@ -95,6 +95,7 @@ fn is_inherited(record: &MetadataRecord) -> bool {
     !matches!(
         record,
         MetadataRecord::RegisterBroker(_)
+            | MetadataRecord::BrokerFormerRack { .. }
             | MetadataRecord::ArchiveLocation { .. }
             | MetadataRecord::RemoteLog { .. }
             | MetadataRecord::PendingRestore { .. }

@@ -17,6 +17,7 @@ use super::list;
 use super::partitions::{self, Copies, PartitionPlan};
 use super::remote_logs::RemoteLogPlan;
 use crate::placement::Placer;
+use crate::racks::RackSettings;
 use crate::restore;
 use crate::topics::{internal_configs, partitions_key};
 
@@ -249,7 +250,7 @@ impl TopicPlan {
         plan.differences.extend(notes.cloned());
         plan.show_settings(image);
         let factor = restore::replication_factor(topic, brokers, &mut plan.differences);
-        *placer = placer.trial(&topic.name);
+        *placer = placer.trial(&topic.name, RackSettings::of(image, &topic.name));
         let placed = placer.place_all(topic.partitions.len(), factor);
         for (index, replicas) in (0..).zip(placed.iter().flatten()) {
             let end = image.pending_restore(topic.id, index).map(|it| it.end);
