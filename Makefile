@@ -5,6 +5,7 @@ CLUSTER_DIR ?= .cluster
 PORT_BASE ?= 9092
 SET ?=
 SECURE ?=
+SITES ?=
 ARCHIVE ?=
 SEEDS ?= 200
 SEED ?=
@@ -45,7 +46,7 @@ endif
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
-export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE ARCHIVE BIN_DIR
+export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE SITES ARCHIVE BIN_DIR
 
 # Link the system's OpenSSL if it is recent enough, which saves minutes. With 0, cargo compiles its own.
 ifndef OPENSSL_NO_VENDOR
@@ -57,12 +58,12 @@ CLUSTER := deploy/cluster.sh
 
 define HELP
 A cluster on this machine
-  up            build, then start three controllers and three brokers
+  up            build, then start three controllers and three brokers; SITES=2 for two sites
   status        show the processes and the cluster's health
   env           point `kuorum` at the cluster: export $$(make -s env)
   logs          show all processes' logs, merged by time
-  kill-broker   kill a broker: make kill-broker ID=1
-  start-broker  start it again: make start-broker ID=1
+  kill-broker   kill a broker: make kill-broker ID=1; or a whole site: make kill-site SITE=b
+  start-broker  start it again: make start-broker ID=1; or make start-site SITE=b
   down          stop the cluster, and keep its data
   clean         stop the cluster, and delete its data
 
@@ -86,7 +87,7 @@ help: ; @:$(info $(HELP))
 help-all:
 	@grep -hE '^([a-z0-9%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z0-9%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
 
-##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", SECURE=1 for TLS, passwords and ACLs, ARCHIVE=1 for tiering and restore points
+##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", SECURE=1 for TLS, passwords and ACLs, ARCHIVE=1 for tiering and restore points, SITES=2 or 3 for racks (docs/sites.md)
 
 .PHONY: build product up down clean status logs env demo tour
 build: ## all programs, optimised, with the test and benchmark tools
@@ -98,10 +99,10 @@ product: ## only kuorum-controller, kuorum-broker, kuorum-server and kuorum, opt
 up: product ## build, then start three controllers and three brokers (a new cluster, or the one in CLUSTER_DIR)
 	@$(CLUSTER) up
 
-down: ## stop all six processes; the data stays
+down: ## stop all processes; the data stays
 	@$(CLUSTER) down
 
-clean: ## stop all six processes and delete the data
+clean: ## stop all processes and delete the data
 	@$(CLUSTER) clean
 
 status: ## nodes, processes and health
@@ -127,8 +128,13 @@ wipe-controller: ## delete a stopped controller's data: wipe-controller ID=n
 replace-controller: ## start a wiped controller and make it a voter again: replace-controller ID=n
 	@$(CLUSTER) replace controller $(ID)
 
+.PHONY: $(addsuffix -site,$(VERBS) wipe)
+$(addsuffix -site,$(VERBS)): ; @ANNOTATE=1 $(CLUSTER) $(firstword $(subst -, ,$@)) site $(SITE)
+wipe-site: ## delete the data of a stopped site's brokers and controller: wipe-site SITE=b (likewise kill-, stop-, start-, pause- and resume-site)
+	@$(CLUSTER) wipe site $(SITE)
+
 .PHONY: add-broker
-add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9)
+add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9; from 5 with SITES=2)
 	@$(CLUSTER) add broker $(ID)
 
 demo: product ## kill a leader under 100,000 bank transfers, and count what was lost

@@ -4,6 +4,7 @@
 # HOSTS="ip=namespace ip=namespace ip=namespace" makes each node a host of its own, in a network namespace that is there already.
 # SINGLE_NODE=1 makes a new cluster of one node; SET must then lower the replication factors.
 # SECURE=1 makes a new cluster with TLS, passwords and ACLs on every port. It needs curl.
+# SITES=2 or 3 makes a new cluster whose nodes are in racks, with min.insync.racks=2 (docs/sites.md).
 # ARCHIVE=1 gives the cluster an archive in a directory beside its own, which `clean` leaves.
 # ANNOTATE=1 adds what kill, stop, start, pause and resume did to the cluster's event history.
 # KEEP_SESSION=1 leaves the nodes in the caller's session, so they also end with its terminal.
@@ -19,6 +20,27 @@ if [ -f "$CLUSTER_DIR/port_base" ]; then PORT_BASE=$(cat "$CLUSTER_DIR/port_base
 NODES=(1 2 3)
 if [ -f "$CLUSTER_DIR/port_base" ]; then [ ! -f "$CLUSTER_DIR/single_node" ] || NODES=(1)
 elif [ -n "${SINGLE_NODE:-}" ]; then NODES=(1); fi
+
+asked_sites=${SITES:-}
+if [ -f "$CLUSTER_DIR/port_base" ]; then SITES=$(cat "$CLUSTER_DIR/sites" 2>/dev/null) || true; else SITES=$asked_sites; fi
+# The brokers that the cluster is made with. Each of two sites has two, so that it can meet min.insync.replicas alone.
+BROKERS=("${NODES[@]}")
+[ "$SITES" != 2 ] || BROKERS=(1 2 3 4)
+# The site of a process, which is also its rack. Added brokers go to the sites in turn.
+site_of() { # role id
+    local names=(a b c)
+    if [ "$1" = controller ] || [ "$SITES" = 3 ]; then echo "${names[($2 - 1) % 3]}"
+    elif [ "$2" -le 4 ]; then echo "${names[($2 - 1) / 2]}"
+    else echo "${names[($2 - 1) % 2]}"; fi
+}
+# What SITES changes in a process's settings, as key=value words.
+site_settings() { # role id
+    [ -n "$SITES" ] || return 0
+    echo "broker.rack=$(site_of "$1" "$2")"
+    [ "$1" = controller ] || return 0
+    echo min.insync.racks=2
+    [ "$SITES" != 2 ] || echo {default,offsets.topic,transaction.state.log}.replication.factor=4
+}
 
 HOSTS=${HOSTS:-}
 [ ! -f "$CLUSTER_DIR/hosts" ] || HOSTS=$(cat "$CLUSTER_DIR/hosts")
@@ -49,13 +71,15 @@ http_port() { echo $((PORT_BASE + 20 + $1 - 1)); }
 quorum_port() { echo $((PORT_BASE + 30 + $1 - 1)); }
 admin_port() { echo $((PORT_BASE + 40 + $1 - 1)); }
 home() { echo "$CLUSTER_DIR/$1-$2"; }
-# Brokers that were added to the three nodes: they have no controller beside them.
-added() { local dir; for dir in "$CLUSTER_DIR"/broker-[4-9]; do [ ! -d "$dir" ] || echo "${dir##*-}"; done; }
+first_added=$((${#BROKERS[@]} > 3 ? ${#BROKERS[@]} + 1 : 4))
+# Brokers that were added later: they have no controller beside them.
+added() { local dir; for dir in "$CLUSTER_DIR"/broker-["$first_added"-9]; do [ ! -d "$dir" ] || echo "${dir##*-}"; done; }
 # Every process of the cluster as `role id`, controllers first.
-members() { local n; for n in "${NODES[@]}"; do echo "controller $n"; done; for n in "${NODES[@]}" $(added); do echo "broker $n"; done; }
+members() { local n; for n in "${NODES[@]}"; do echo "controller $n"; done; for n in "${BROKERS[@]}" $(added); do echo "broker $n"; done; }
+site_members() { local role n; while read -r role n; do [ "$(site_of "$role" "$n")" != "$1" ] || echo "$role $n"; done < <(members); } # site
 set_hint() { [ ! -s "$CLUSTER_DIR/set" ] || echo " (settings come from SET=\"$(cat "$CLUSTER_DIR/set")\": 'make up$vars SET=' takes them away, another SET replaces them)"; }
 
-bootstrap() { local n out=; for n in "${NODES[@]}"; do out+=",$(host "$n"):$(client_port "$n")"; done; echo "${out:1}"; }
+bootstrap() { local n out=; for n in "${BROKERS[@]}"; do out+=",$(host "$n"):$(client_port "$n")"; done; echo "${out:1}"; }
 admins() { local n out= scheme=http; ! is_secure || scheme=https; for n in "${NODES[@]}"; do out+=",$scheme://$(host "$n"):$(admin_port "$n")"; done; echo "${out:1}"; }
 voters() { local n out=; for n in "${NODES[@]}"; do out+=",$n@$(host "$n"):$(quorum_port "$n")"; done; echo "${out:1}"; }
 
@@ -130,7 +154,7 @@ issue_certificate() { # id
 create_log() { (umask 077; : >>"$1/log"); } # directory
 
 render() { # role id [file]
-    local role=$1 n=$2 dir file key data
+    local role=$1 n=$2 dir file word key data
     dir=$(home "$role" "$n"); file=${3:-"$dir/$role.properties"}
     mkdir -p "$dir"
     cat "$here/config/$role.properties" >"$file.tmp"
@@ -139,15 +163,12 @@ render() { # role id [file]
         cat "$security/nodes/node-$n/security.properties" >>"$file.tmp"
     fi
     ! has_archive || printf 'archive.url=file://%s\n' "$archive" >>"$file.tmp"
-    if [ -s "$CLUSTER_DIR/set" ]; then
-        local word
-        for word in $(cat "$CLUSTER_DIR/set"); do
-            key=${word%%=*}
-            grep -vE "^${key//./\\.}=" "$file.tmp" >"$file.tmp2" || true
-            printf '%s\n' "$word" >>"$file.tmp2"
-            mv "$file.tmp2" "$file.tmp"
-        done
-    fi
+    for word in $(site_settings "$role" "$n"; [ ! -s "$CLUSTER_DIR/set" ] || cat "$CLUSTER_DIR/set"); do
+        key=${word%%=*}
+        grep -vE "^${key//./\\.}=" "$file.tmp" >"$file.tmp2" || true
+        printf '%s\n' "$word" >>"$file.tmp2"
+        mv "$file.tmp2" "$file.tmp"
+    done
     # In sed's replacement text, & and the delimiter | must be escaped.
     data=$(sed 's/[&|]/\\&/g' <<<"$dir/data")
     # Last, so that SET may use the placeholders too.
@@ -235,14 +256,14 @@ did_not_start() { # role id
 # Ends what runs, and deletes what this script has made.
 forget() {
     local n r pid
-    for n in "${NODES[@]}" $(added); do for r in broker controller; do
+    for n in "${BROKERS[@]}" $(added); do for r in broker controller; do
         # It may be about to end by itself.
         pid=$(running $r "$n") || continue
         kill -KILL "$pid" 2>/dev/null || true
         await_exit $r "$n" 10 || die "$r $n is still there 10 s after SIGKILL"
     done; done
     ! is_secure || rm -rf "$security"
-    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,secure,archived,hosts,cluster_id,set}
+    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,sites,secure,archived,hosts,cluster_id,set}
     rmdir "$CLUSTER_DIR" 2>/dev/null || true
 }
 
@@ -273,12 +294,22 @@ stop_or_say() { # role id
     if running "$1" "$2" >/dev/null; then stop_one "$1" "$2"; echo "$1 $2 is stopped"; else echo "$1 $2 does not run"; fi
 }
 
-# What runs of a node, or the one process that was named: `role id role id`.
-named() { # broker|controller|node id
-    local role out=()
-    [ "$1" = node ] || { echo "$1 $2"; return; }
-    for role in controller broker; do ! running "$role" "$2" >/dev/null || out+=("$role" "$2"); done
-    [ ${#out[@]} -gt 0 ] || die "neither controller $2 nor broker $2 runs"
+# The processes that a command names, as `role id`, controllers first.
+processes() { # broker|controller|node|site id
+    case $1 in
+        site) site_members "$2" ;;
+        node) printf '%s\n' "controller $2" "broker $2" ;;
+        *) echo "$1 $2" ;;
+    esac
+}
+
+# What runs of a node or a site, or the one process that was named: `role id role id`.
+named() { # broker|controller|node|site id
+    local role n out=()
+    case $1 in broker|controller) echo "$1 $2"; return ;; esac
+    while read -r role n; do ! running "$role" "$n" >/dev/null || out+=("$role" "$n"); done < <(processes "$1" "$2")
+    [ ${#out[@]} -gt 0 ] || [ "$1" = site ] || die "neither controller $2 nor broker $2 runs"
+    [ ${#out[@]} -gt 0 ] || die "no process of site $2 runs"
     echo "${out[@]}"
 }
 
@@ -306,19 +337,16 @@ kill_all() { # role id, as often as you like: all at the same moment
     done
 }
 
-each() { # function, then for both roles of a node or for one role
-    local verb=$1 what=$2 n=$3
-    case $what in
-        node) "$verb" controller "$n"; "$verb" broker "$n" ;;
-        *) "$verb" "$what" "$n" ;;
-    esac
+each() { # function broker|controller|node|site id
+    local role n
+    while read -r role n; do "$1" "$role" "$n"; done < <(processes "$2" "$3")
 }
 
 # How many brokers the active controller calls active, and whether it calls the cluster healthy.
 cluster_is_healthy() {
     local n body
     # After all were killed, health describes the old processes until the new ones have registered.
-    for n in "${NODES[@]}"; do
+    for n in "${BROKERS[@]}"; do
         case $(http_get "$(host "$n")" "$(http_port "$n")" /readyz 2>/dev/null) in HTTP/1.?\ 503*) return 1 ;; esac
     done
     for n in "${NODES[@]}"; do
@@ -383,6 +411,9 @@ up() {
     local n role fresh='' started='' asleep
     [[ "${SECURE:-}" =~ ^[01]?$ ]] || die "SECURE=$SECURE is neither 1 nor 0"
     [[ "${ARCHIVE:-}" =~ ^[01]?$ ]] || die "ARCHIVE=$ARCHIVE is neither 1 nor 0"
+    [[ $asked_sites =~ ^[23]?$ ]] || die "SITES=$asked_sites is neither 2 (two sites and a tie-breaker) nor 3 (three zones)"
+    [ -z "$SITES" ] || [ ${#NODES[@]} != 1 ] || die "a single node cannot be in $SITES sites: leave out SITES or SINGLE_NODE"
+    [ "$SITES" != 2 ] || [ -z "$HOSTS" ] || die "HOSTS puts broker 2 and controller 2 on one host, but SITES=2 puts them in different sites: leave out one of the two"
     if [ "${SECURE:-}" = 1 ] || is_secure; then command -v curl >/dev/null || die "a secure local cluster needs curl: install it"; fi
     # log.dirs is a comma-separated list, and a backslash begins an escape in a properties file.
     [[ $CLUSTER_DIR != *[,\\]* ]] || die "the path $CLUSTER_DIR contains a comma or a backslash, so brokers cannot keep their logs there: choose another directory with CLUSTER_DIR=path (for a tour, TOUR_DIR=path)"
@@ -394,8 +425,11 @@ up() {
             die "the cluster in $CLUSTER_DIR was made with PORT_BASE=$PORT_BASE and keeps it: choose another CLUSTER_DIR, or delete this one and all its data with 'make clean$vars'"
         [ -z "${SECURE:-}" ] || [ "$SECURE" = "$(is_secure && echo 1 || echo 0)" ] ||
             die "the cluster in $CLUSTER_DIR was made $(is_secure && echo with || echo without) SECURE=1 and stays so: choose another CLUSTER_DIR, or delete this one and all its data with 'make clean$vars'"
+        [ -z "$asked_sites" ] || [ "$asked_sites" = "$SITES" ] ||
+            die "the cluster in $CLUSTER_DIR was made $([ -n "$SITES" ] && echo "with SITES=$SITES" || echo without SITES) and stays so: choose another CLUSTER_DIR, or delete this one and all its data with 'make clean$vars'"
     else
         [ "${SECURE:-}" != 1 ] || touch "$CLUSTER_DIR/secure"
+        [ -z "$SITES" ] || echo "$SITES" >"$CLUSTER_DIR/sites"
         [ -n "$(ls -d "$CLUSTER_DIR"/*-[1-9] 2>/dev/null)" ] || fresh=yes
         echo "$PORT_BASE" >"$CLUSTER_DIR/port_base"
         [ ${#NODES[@]} != 1 ] || touch "$CLUSTER_DIR/single_node"
@@ -453,6 +487,9 @@ up() {
     local kuorum; kuorum=$(quoted "$BIN_DIR/kuorum")
     local first="  $kuorum topics create payments --partitions 3"
     [ -n "$fresh" ] || first="  $kuorum topics list"
+    local victim='broker ID=1' afterwards='then produce and consume again'
+    [ -z "$SITES" ] || victim='site SITE=b'
+    [ "$SITES" != 2 ] || afterwards="writes stop, and 'make status' says how to go on (docs/sites.md)"
     cat <<TXT
 
   Kafka clients:  $(bootstrap)
@@ -463,26 +500,54 @@ Try next:
 $where$first
   echo 'user_10|{"amount": 50000}' | $kuorum produce -t payments -k '|'
   $kuorum consume -t payments -e
-  make kill-broker ID=1$vars      # then produce and consume again
-  make start-broker ID=1$vars
+  make kill-$victim$vars      # $afterwards
+  make start-$victim$vars
   make status$vars
 TXT
 }
 
 add() { # broker id
     [ ! -d "$(home broker "$1")" ] || die "broker $1 was added already: 'make start-broker ID=$1$vars' starts it"
+    [ -z "$SITES" ] || [ -z "${SITE:-}" ] || [ "$SITE" = "$(site_of broker "$1")" ] ||
+        die "broker $1 belongs to site $(site_of broker "$1"), not $SITE: added brokers go to the sites in turn, by their ID"
     render broker "$1"; format broker "$1"; start_one broker "$1"; await_bound broker "$1"
-    echo "Broker $1 runs. Once 'kuorum brokers list' shows it as active, partitions can be moved to it: kuorum reassignments plan --topics … --brokers …"
+    echo "Broker $1 runs${SITES:+ in site $(site_of broker "$1")}. Once 'kuorum brokers list' shows it as active, partitions can be moved to it: kuorum reassignments plan --topics … --brokers …"
+}
+
+# A wiped controller has no vote until it has been replaced.
+has_vote() { [ -f "$(home controller "$1")/data/vote" ]; } # id
+
+wipe_data() { # role id
+    local n others=0
+    if [ "$1" = controller ]; then
+        for n in "${NODES[@]}"; do [ "$n" = "$2" ] || ! has_vote "$n" || others=$((others + 1)); done
+        [ $((2 * others)) -gt ${#NODES[@]} ] || die "without the data of controller $2 the others are no majority, so it could not be replaced"
+    fi
+    rm -rf "$(home "$1" "$2")/data"; format "$1" "$2"
 }
 
 wipe_controller() { # id
-    local n others=0
     ! running controller "$1" >/dev/null || die "controller $1 runs: 'make stop-controller ID=$1$vars' or 'make kill-controller ID=$1$vars' first"
-    # A wiped controller has no vote until it has been replaced.
-    for n in "${NODES[@]}"; do [ "$n" = "$1" ] || [ ! -f "$(home controller "$n")/data/vote" ] || others=$((others + 1)); done
-    [ $((2 * others)) -gt ${#NODES[@]} ] || die "without the data of controller $1 the others are no majority, so it could not be replaced"
-    rm -rf "$(home controller "$1")/data"; format controller "$1"
+    wipe_data controller "$1"
     echo "The data of controller $1 are gone. 'make replace-controller ID=$1$vars' starts it and makes it a voter again"
+}
+
+site_controller() { site_members "$1" | sed -n 's/^controller //p'; } # site
+
+wipe_site() { # site
+    local role n
+    while read -r role n; do
+        ! running "$role" "$n" >/dev/null || die "$role $n of site $1 runs: 'make stop-site SITE=$1$vars' or 'make kill-site SITE=$1$vars' first"
+    done < <(site_members "$1")
+    # The controller comes first, so nothing is deleted if it may not be wiped.
+    each wipe_data site "$1"
+    echo "The data of site $1 are gone. 'make start-site SITE=$1$vars' starts it empty, and 'make replace-controller ID=$(site_controller "$1")$vars' then makes its controller a voter again"
+}
+
+# Stops the brokers first, because they need a controller to hand over their leaderships.
+stop_site() { # site
+    local role n
+    while read -r role n; do stop_or_say "$role" "$n"; done < <(site_members "$1" | sort -s -k1,1)
 }
 
 replace_controller() { # id
@@ -494,16 +559,23 @@ replace_controller() { # id
 }
 
 status() {
-    local n role pid state health
+    local n role pid state rack='' addresses health
     [ -f "$CLUSTER_DIR/port_base" ] || { echo "There is no cluster in $CLUSTER_DIR: 'make up$vars' makes one."; return 0; }
-    printf '%-6s %-12s %-10s %-8s %s\n' node process state pid addresses
+    # Only a cluster with sites has the column of racks.
+    local row="%-6s %-12s %-${SITES:+6}s%-10s %-8s %s\n"
+    # shellcheck disable=SC2059 # the format is ours
+    printf "$row" node process "${SITES:+rack}" state pid addresses
     while read -r n role; do
         if pid=$(running "$role" "$n"); then
             state=running
             ! paused "$role" "$n" || state=paused
         else pid=-; state=stopped; fi
-        if [ "$role" = broker ]; then printf '%-6s %-12s %-10s %-8s %s\n' "$n" "$role" $state "$pid" "clients $(host "$n"):$(client_port "$n"), http $(http_port "$n")"
-        else printf '%-6s %-12s %-10s %-8s %s\n' "$n" "$role" $state "$pid" "quorum $(host "$n"):$(quorum_port "$n"), admin $(admin_port "$n")"; fi
+        # SET can name another rack, so the process's file decides.
+        [ -z "$SITES" ] || rack="$(sed -n 's/^broker\.rack=//p' "$(home "$role" "$n")/$role.properties" 2>/dev/null || true) "
+        if [ "$role" = broker ]; then addresses="clients $(host "$n"):$(client_port "$n"), http $(http_port "$n")"
+        else addresses="quorum $(host "$n"):$(quorum_port "$n"), admin $(admin_port "$n")"; fi
+        # shellcheck disable=SC2059 # the format is ours
+        printf "$row" "$n" "$role" "$rack" $state "$pid" "$addresses"
     done < <(members | awk '{ print $2, ($1 == "broker" ? "2" : "1"), $1 }' | sort -s -k1,1n -k2,2n | awk '{ print $1, $3 }')
     echo
     for n in "${NODES[@]}"; do
@@ -526,7 +598,7 @@ logs() {
     local n role
     [ -f "$CLUSTER_DIR/port_base" ] || die "there is no cluster in $CLUSTER_DIR"
     # A line without a time belongs to the one before it.
-    for n in "${NODES[@]}" $(added); do for role in controller broker; do
+    for n in "${BROKERS[@]}" $(added); do for role in controller broker; do
         [ ! -f "$(home $role "$n")/log" ] || awk -v who="$role-$n" '
             /^[0-9][0-9][0-9][0-9]-[0-9][0-9]-[0-9][0-9]T/ { at = $1; sub(/^[^ ]+ /, "") }
             /^[{]"timestamp":"/ { at = substr($0, 15, index(substr($0, 15), "\"") - 1) }
@@ -535,15 +607,15 @@ logs() {
 }
 
 # Adds an annotation through the controllers that can answer. A failure does not fail the action itself.
-annotate() { # verb broker|controller|node id milliseconds
+annotate() { # verb broker|controller|node|site id milliseconds
     local n urls awake='' about=()
     IFS=, read -ra urls <<<"$(admins)"
     for n in "${NODES[@]}"; do
         ! running controller "$n" >/dev/null || paused controller "$n" || awake+=",${urls[n - 1]}"
     done
     [ -n "$awake" ] && [ -x "$BIN_DIR/kuorum" ] || return 0
-    [ "$2" = controller ] || about+=(--broker "$3")
-    [ "$2" = broker ] || about+=(--controller "$3")
+    case $2 in broker|node) about+=(--broker "$3") ;; esac
+    case $2 in controller|node) about+=(--controller "$3") ;; esac
     ! is_secure || export KUORUM_COMMAND_CONFIG=$security/admin.properties
     local kuorum=("$BIN_DIR/kuorum" --admin "${awake:1}" --timeout 3)
     # The read waits until a controller is active. A change sent to one that has just stopped would not be retried.
@@ -554,10 +626,14 @@ annotate() { # verb broker|controller|node id milliseconds
 began=$(date +%s%3N)
 command=${1:-}; what=${2:-}; id=${3:-}
 case $command in kill|stop|start|pause|resume|wipe|replace|add)
-    [[ "$what" =~ ^(broker|controller|node)$ ]] || die "$command what? Say broker, controller or node"
-    if [ $command = add ]; then { [ "$what" = broker ] && [[ "$id" =~ ^[4-9]$ ]]; } || die "ID=$id cannot be added: a local cluster takes brokers up to 9, so say ID=4 to ID=9"
-    else [[ "$id" =~ ^[1-3]$ ]] || { [ "$what" = broker ] && [ -n "$id" ] && grep -qx "$id" <<<"$(added)"; } || {
-        ids=("${NODES[@]}"); [ "$what" != broker ] || ids+=($(added))
+    [[ "$what" =~ ^(broker|controller|node|site)$ ]] || die "$command what? Say broker, controller, node or site"
+    if [ $command = add ]; then { [ "$what" = broker ] && [[ "$id" =~ ^[$first_added-9]$ ]]; } || die "ID=$id cannot be added: a local cluster takes brokers up to 9, so say ID=$first_added to ID=9"
+    elif [ "$what" = site ]; then
+        [ -f "$CLUSTER_DIR/port_base" ] || die "there is no cluster in $CLUSTER_DIR: run 'make up SITES=2$vars' first"
+        [ -n "$SITES" ] || die "the cluster in $CLUSTER_DIR has no sites: 'make up SITES=2' makes one that has, in another CLUSTER_DIR or after 'make clean$vars'"
+        [[ "$id" =~ ^[abc]$ ]] || die "which site?${id:+ There is no site $id.} Say SITE=a, SITE=b or SITE=c"
+    else [[ "$id" =~ ^[1-3]$ ]] || grep -qxF "$what $id" <<<"$(members)" || {
+        ids=("${NODES[@]}"); [ "$what" != broker ] || ids=("${BROKERS[@]}" $(added))
         list=$(printf ', ID=%s' "${ids[@]:0:${#ids[@]}-1}"); die "which $what?${id:+ There is no $what $id.} Say ${list:2} or ID=${ids[-1]}"; }; fi
     [ -f "$CLUSTER_DIR/port_base" ] || die "there is no cluster in $CLUSTER_DIR: run 'make up$vars' first" ;;
 esac
@@ -565,7 +641,7 @@ case $command in up|down|clean) refuse_orphans ;; esac
 case $command in
     up) up ;;
     add) add "$id" ;;
-    down) for n in "${NODES[@]}" $(added); do stop_one broker "$n" & done; wait; for n in "${NODES[@]}"; do stop_one controller "$n"; done
+    down) for n in "${BROKERS[@]}" $(added); do stop_one broker "$n" & done; wait; for n in "${NODES[@]}"; do stop_one controller "$n"; done
           [ ! -f "$CLUSTER_DIR/port_base" ] || echo "The cluster in $CLUSTER_DIR is stopped and keeps its data." ;;
     clean) [ ! -e "$CLUSTER_DIR" ] || [ -f "$CLUSTER_DIR/port_base" ] || [ -z "$(ls -A "$CLUSTER_DIR")" ] || die "$CLUSTER_DIR is not a cluster directory: left alone"
            [ ! -f "$CLUSTER_DIR/port_base" ] || said="The cluster in $CLUSTER_DIR is deleted, with its data."
@@ -579,26 +655,29 @@ case $command in
          ! is_secure || printf 'KUORUM_COMMAND_CONFIG=%s\n' "$security/admin.properties" ;;
     variables) printf '%s\n' "$vars" ;;
     # shellcheck disable=SC2086 # pairs of words
-    kill) if [ "$what" = node ]; then victims=$(named node "$id"); kill_all $victims; else kill_all "${@:2}"; fi; echo "$what $id was killed" ;;
-    stop) each stop_or_say "$what" "$id" ;;
-    start) each start_one "$what" "$id"; each await_bound "$what" "$id"; echo "$what $id runs" ;;
+    kill) if [[ $what =~ ^(node|site)$ ]]; then victims=$(named "$what" "$id"); kill_all $victims; else kill_all "${@:2}"; fi; echo "$what $id was killed" ;;
+    stop) if [ "$what" = site ]; then stop_site "$id"; else each stop_or_say "$what" "$id"; fi ;;
+    start) each start_one "$what" "$id"; each await_bound "$what" "$id"; echo "$what $id runs"
+           [ "$what" != site ] || has_vote "$(site_controller "$id")" ||
+               echo "Its controller is empty: 'make replace-controller ID=$(site_controller "$id")$vars' makes it a voter again" ;;
     # shellcheck disable=SC2086 # pairs of words
     pause|resume) [ $command = pause ] && signal=STOP || signal=CONT
                   victims=$(named "$what" "$id"); signal_all $signal $victims; echo "$what $id ${command%e}ed" ;;
     replace) [ "$what" = controller ] || die "only a controller is replaced: a wiped broker just starts again"
              replace_controller "$id" ;;
-    wipe) [ "$what" != node ] || die "wipe what? Say broker or controller"
+    wipe) [ "$what" != node ] || die "wipe what? Say broker, controller or site"
+          [ "$what" != site ] || { wipe_site "$id"; exit; }
           [ "$what" = broker ] || { wipe_controller "$id"; exit; }
           running broker "$id" >/dev/null && die "broker $id runs: 'make stop-broker ID=$id$vars' or 'make kill-broker ID=$id$vars' first"
           # An added one is gone with its data; 'make add-broker' begins it anew.
-          if [[ "$id" =~ ^[1-3]$ ]]; then
-              rm -rf "$(home broker "$id")/data"; format broker "$id"
+          if [ "$id" -lt $first_added ]; then
+              wipe_data broker "$id"
               echo "The data of broker $id are gone. After 'make start-broker ID=$id$vars' it copies what others have"
           else
               rm -rf "$(home broker "$id")"
               echo "Broker $id and its data are gone. 'make add-broker ID=$id$vars' begins it anew and copies what is assigned to it. To go on without it, move that to others, and have it forgotten: kuorum brokers unregister $id"
           fi ;;
-    *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|replace|add [broker|controller|node ID]" ;;
+    *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|replace|add [broker|controller|node ID, or site NAME]" ;;
 esac
 case $command in
     kill|stop|start|pause|resume) [ -z "${ANNOTATE:-}" ] || annotate "$command" "$what" "$id" "$began" ;;
