@@ -35,6 +35,10 @@ serviceAccount:
 racks:
   # The label of a machine that becomes broker.rack, such as topology.kubernetes.io/zone.
   label: ""
+  # With `preferred`, the pods of a role may share a rack if another has no room. With `required`, a pod waits instead.
+  spread: preferred
+  # Gives controllers their rack too. A controller then does not start on a machine without the label.
+  controllers: false
 
 # Settings for both roles, by their names in docs/configuration.md. A change restarts the pods one at a time.
 config:

@@ -14,6 +14,17 @@
   {{- end }}
 {{- end }}
 
+{{- $racks := .Values.racks | default dict }}
+{{- if not $racks.label }}
+  {{- if or $racks.controllers (eq (toString $racks.spread) "required") }}
+    {{- fail "racks.controllers and racks.spread need racks.label, such as topology.kubernetes.io/zone" }}
+  {{- end }}
+  {{- $all := merge (dict) .Values.broker.config $config }}
+  {{- if and (gt (get $all "min.insync.racks" | int) 1) (not (hasKey $all "broker.rack")) }}
+    {{- fail "min.insync.racks would stop all acks=all writes, because the brokers have no racks: set racks.label" }}
+  {{- end }}
+{{- end }}
+
 {{- with lookup "v1" "ConfigMap" .Release.Namespace (print $name "-controller") }}
   {{- if ne (len .data) (int $.Values.controller.replicas) }}
     {{- fail (printf "controller.replicas must stay %d: the chart cannot change the quorum's members" (len .data)) }}

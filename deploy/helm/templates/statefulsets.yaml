@@ -5,7 +5,7 @@
 {{- $values := get $.Values $role }}
 {{- $firstId := include "kuorum.firstId" $role }}
 {{- $isBroker := eq $role "broker" }}
-{{- $hasRack := and ($.Values.racks).label $isBroker }}
+{{- $hasRack := and ($.Values.racks).label (or $isBroker $.Values.racks.controllers) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -48,7 +48,7 @@ spec:
       topologySpreadConstraints:
         - topologyKey: {{ quote $.Values.racks.label }}
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq (toString $.Values.racks.spread) "required") }}
           labelSelector:
             matchLabels:
               {{- include "kuorum.selector" $ | nindent 14 }}
@@ -92,6 +92,10 @@ spec:
         - name: {{ $role }}
           {{- include "kuorum.container" (list $ $values.imageTag) | nindent 10 }}
           command: [kuorum-server, run, --config, /etc/kuorum/$(POD_NAME).properties]
+          {{- /* Not in the ConfigMap, which pods without the rack's volume read too, such as the pod of a restore. */}}
+          {{- if and $hasRack (not $isBroker) }}
+          args: ["--set=broker.rack=${directory:/etc/kuorum-rack:rack}"]
+          {{- end }}
           env: {{- include "kuorum.env" (list $ $role) | nindent 12 }}
           ports:
             {{- if $isBroker }}
