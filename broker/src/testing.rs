@@ -419,26 +419,7 @@ pub(crate) fn follower_fetch(fetch_offset: i64) -> FetchRequest {
 /// Builds a `PartitionChange` metadata record for partition 0 of `topic` that changes nothing. The
 /// caller sets the fields to change.
 pub(crate) fn change(topic: &str) -> PartitionChange {
-    PartitionChange {
-        topic_id: topic_id(topic),
-        partition: 0,
-        partition_epoch: PartitionEpoch(1),
-        leader_epoch: None,
-        leader: None,
-        isr: None,
-        replicas: None,
-        directories: None,
-        leader_recovery_state: None,
-        elr: None,
-        last_known_elr: None,
-        unfilled: None,
-        last_unclean_epoch: None,
-        adding_replicas: None,
-        removing_replicas: None,
-        original_replicas: None,
-        balancer_goal: None,
-        cause: String::new(),
-    }
+    PartitionChange::of(topic_id(topic), 0, PartitionEpoch(1), "")
 }
 
 /// Builds a record that changes the leader of partition 0.

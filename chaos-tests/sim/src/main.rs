@@ -18,9 +18,10 @@ use kuorum_sim::{Options, Outcome, clocks, replication, shares, transactions};
 const HANGS: Duration = Duration::from_secs(120);
 
 const GROUPS: &str = "groups";
-const WORLDS: [&str; 8] = [
+const WORLDS: [&str; 9] = [
     "replication",
     "balancer",
+    "sites",
     "damage",
     "mirror",
     GROUPS,
@@ -87,6 +88,7 @@ fn main() -> ExitCode {
             replay("replication", replication::run, seed, &arguments)
                 && replay("damage", replication::run_with_damage, seed, &arguments)
                 && replay("balancer", replication::run_with_balancer, seed, &arguments)
+                && replay("sites", replication::run_with_sites, seed, &arguments)
                 && replay("mirror", replication::run_with_mirror, seed, &arguments)
                 && replay(GROUPS, groups::run, seed, &arguments)
                 && replay("shares", shares::run, seed, &arguments)
@@ -159,6 +161,7 @@ fn search(arguments: &Arguments) -> bool {
         let failed = search_world("replication", replication::run, arguments)
             + search_world("damage", replication::run_with_damage, arguments)
             + search_world("balancer", replication::run_with_balancer, arguments)
+            + search_world("sites", replication::run_with_sites, arguments)
             + search_world("mirror", replication::run_with_mirror, arguments)
             + search_world(GROUPS, groups::run, arguments)
             + search_world("shares", shares::run, arguments)

@@ -16,6 +16,7 @@ mod plan;
 mod probes;
 mod records;
 pub mod scripted;
+mod sites;
 mod view;
 
 use std::cell::RefCell;
@@ -40,7 +41,7 @@ use self::controller::Controller;
 use self::mirror::{Mirror, MirrorEvent};
 use self::network::{Envelope, Message, Network, Peer};
 use self::plan::TELEMETRY;
-pub use self::plan::{MirrorPlan, Plan, Topic};
+pub use self::plan::{MirrorPlan, Plan, Sites, Topic};
 use self::view::state_of;
 use super::queue::Queue;
 use super::runner::{self, Options, Outcome};
@@ -74,6 +75,8 @@ kuorum_checks::tally! {
     moves: "reassignments completed",
     taken_back: "reassignments cancelled",
     balanced: "moves of the balancer",
+    sites_destroyed: "sites destroyed",
+    waivers: "racks waived",
     repairs: "ranges repaired",
     set_aside: "truncations salvaged",
     mirrored: "batches mirrored",
@@ -98,6 +101,12 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 #[must_use]
 pub fn run_with_balancer(seed: u64, options: Options) -> Outcome<Tally> {
     run_plan(&Plan::with_balancer(seed), options)
+}
+
+/// Like [`run`], in several sites and with `min.insync.racks`.
+#[must_use]
+pub fn run_with_sites(seed: u64, options: Options) -> Outcome<Tally> {
+    run_plan(&Plan::with_sites(seed), options)
 }
 
 /// Like [`run`], with segment files that are damaged and repaired.
@@ -221,6 +230,10 @@ enum WorldEvent {
     HurtMove {
         partition: PartitionNumber,
     },
+    /// An operator gives up the rack of this broker.
+    GiveUp {
+        member: BrokerId,
+    },
     Mirror(Box<MirrorEvent>),
 }
 
@@ -291,6 +304,15 @@ impl World {
     /// Runs all phases, and stops at the first violation.
     fn play(mut self) -> Outcome<Tally> {
         let acts: &[fn(&mut Self)] = match self.plan.mirror {
+            None if self.plan.sites.is_some() => &[
+                Self::announce_sites,
+                Self::come_up,
+                Self::be_hurt,
+                Self::heal,
+                Self::probe_separation,
+                Self::await_consumers,
+                Self::look_at_rest,
+            ],
             None => &[Self::come_up, Self::be_hurt, Self::heal, Self::be_probed],
             Some(_) => &[
                 Self::come_up,
@@ -556,6 +578,8 @@ impl World {
             WorldEvent::Fault => self.fault(),
             WorldEvent::Mend { from, to } => self.network.mend(from, to),
             WorldEvent::HurtMove { partition } => self.hurt_move(partition),
+            WorldEvent::GiveUp { member } if self.rough => self.give_up_site(member),
+            WorldEvent::GiveUp { .. } => {}
             WorldEvent::Mirror(event) => self.mirror_event(*event),
         }
     }
@@ -804,7 +828,7 @@ impl World {
 
     /// Sends a message.
     fn send(&mut self, from: Peer, to: Peer, to_run: Option<u64>, message: Message) {
-        if self.network.is_too_large(from, &message)
+        if self.network.is_too_large((from, to), &message)
             || !self.network.has_room(to, &message, self.queue.elapsed())
         {
             return;

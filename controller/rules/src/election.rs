@@ -412,8 +412,7 @@ pub fn change(
     let new_leader = elected.leader != partition.leader;
     let new_isr = elected.isr != partition.isr;
     let new_elr = elected.elr != partition.elr;
-    let topic = &image.topic_by_id(topic_id)?.name;
-    let waiver_ends = waivers::ends(image, topic, partition, elected.leader, &elected.isr);
+    let waiver_ends = waivers::ends(image, topic_id, partition, elected.leader, &elected.isr);
     if !new_leader && !new_isr && !new_elr && !waiver_ends {
         return None;
     }
@@ -497,13 +496,7 @@ pub fn reconcile_partition(
     // `min.insync.replicas` was lowered or the partition's replication factor was reduced.
     let elr_stays = partition.elr.is_empty()
         || !MinIsr::of(image, &topic.name, partition).is_met_by(&partition.isr);
-    let waiver_ends = waivers::ends(
-        image,
-        &topic.name,
-        partition,
-        partition.leader,
-        &partition.isr,
-    );
+    let waiver_ends = waivers::ends(image, topic.id, partition, partition.leader, &partition.isr);
     if leader_stays && members_stay && elr_stays && !waiver_ends {
         return None;
     }

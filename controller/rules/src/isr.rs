@@ -111,7 +111,7 @@ fn decide(
     let mut last_known = partition.last_known_elr.clone();
     last_known.retain(|replica| !isr.contains(replica));
     change.last_known_elr = (last_known != partition.last_known_elr).then_some(last_known);
-    if waivers::ends(image, &topic.name, partition, partition.leader, &isr) {
+    if waivers::ends(image, topic.id, partition, partition.leader, &isr) {
         change.waived_rack = Some(None);
     }
     change.isr = new_isr.then_some(isr);

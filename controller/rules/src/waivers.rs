@@ -12,7 +12,7 @@ use kuorum_metadata::image::{
 use kuorum_metadata::record::{MetadataRecord, PartitionChange};
 use kuorum_metadata::{MinIsr, MinRacks, Refusal};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, PartitionIndex};
+use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use super::election::{self, ElectionConfig, Eligibility, Policy};
 use super::{Decision, Heartbeats, recovery};
@@ -46,12 +46,10 @@ pub fn give_up(
 ) -> Result<Decision<GivenUp>, Refusal> {
     check(image, soft, rack)?;
     let cause = format!("rack {rack} given up");
-    let brokers = image
-        .brokers()
-        .filter(|it| it.rack.as_deref() == Some(rack));
-    let members: BTreeSet<BrokerId> = brokers.clone().map(|broker| broker.id).collect();
+    let brokers = || (image.brokers()).filter(|broker| broker.rack.as_deref() == Some(rack));
+    let members: BTreeSet<BrokerId> = brokers().map(|broker| broker.id).collect();
     let mut decision = Decision::unchanged(GivenUp::default());
-    for broker in brokers.filter(|broker| must_fence(broker.fenced)) {
+    for broker in brokers().filter(|broker| must_fence(broker.fenced)) {
         decision.response.fenced.push(broker.id);
         (decision.records).push(MetadataRecord::BrokerRegistrationChange {
             broker_id: broker.id,
@@ -180,7 +178,7 @@ fn change_without(
 /// happens only if no other rack can. The operator may then give up another rack instead.
 pub(super) fn ends(
     image: &MetadataImage,
-    topic: &str,
+    topic_id: TopicId,
     partition: &PartitionImage,
     leader: Option<BrokerId>,
     isr: &[BrokerId],
@@ -188,6 +186,7 @@ pub(super) fn ends(
     let Some(waived) = &partition.waived_rack else {
         return false;
     };
+    let topic = image.topic_by_id(topic_id).map_or("", |topic| &topic.name);
     let racks = MinRacks::of(image, topic, partition);
     let in_sync = (isr.iter()).filter(|id| leader.is_some() && image.is_active(**id));
     racks.is_spanned_by(in_sync)

@@ -211,6 +211,7 @@ fn assignment(leader: Option<i32>, epoch: i32, partition_epoch: i32, isr: &[i32]
         recovering: false,
         last_unclean_epoch: None,
         registrations: standing,
+        min_racks: Default::default(),
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kuorum_metadata::MinRacks;
 use kuorum_metadata::record::LeaderRecoveryState;
 use proptest::prelude::*;
 
@@ -44,6 +45,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> Assignment {
                 (BrokerId(id), registration)
             })
             .collect(),
+        min_racks: MinRacks::default(),
     }
 }
 
@@ -908,4 +910,64 @@ fn a_full_follower_outside_the_isr_delays_no_write_and_returns_with_space() {
     assert_eq!(leader.high_watermark(), Offset(20));
     leader.set_full(F3, false);
     assert!(fetch(&mut leader, F3, 20, 2).proposal.is_some());
+}
+
+/// Like [`assignment`], with brokers 1 and 2 in rack a, broker 3 in rack b, and both racks required.
+fn in_two_racks(isr: &[i32], partition_epoch: i32, waived: Option<&str>) -> Assignment {
+    let replicas = [("a".to_owned(), vec![ME, F2]), ("b".to_owned(), vec![F3])];
+    Assignment {
+        min_racks: MinRacks {
+            required: 2,
+            replicas: replicas.into(),
+            waived: waived.map(str::to_owned),
+        },
+        ..assignment(isr, partition_epoch)
+    }
+}
+
+#[test]
+fn too_few_racks_stop_writes_unless_the_missing_rack_is_waived() {
+    for (isr, waived, commits) in [
+        (&[1, 2, 3][..], None, true),
+        (&[1, 3], None, true),
+        (&[1, 2], None, false),
+        (&[1, 2], Some("b"), true),
+        (&[1, 2], Some("a"), false),
+    ] {
+        let mut leader = leader(isr, 2);
+        let _ = leader.on_metadata(&in_two_racks(isr, 2, waived), at(0));
+        for follower in &isr[1..] {
+            let _ = fetch(&mut leader, BrokerId(*follower), 10, 1);
+        }
+        let found = (
+            leader.admits(Acks::All),
+            leader.high_watermark() == Offset(10),
+        );
+        assert_eq!(found, (commits, commits), "{isr:?}, {waived:?}");
+    }
+}
+
+#[test]
+fn older_metadata_does_not_bring_back_a_waiver_that_a_reply_has_ended() {
+    let mut leader = leader(&[1, 2], 2);
+    let waiving = in_two_racks(&[1, 2], 2, Some("b"));
+    let _ = leader.on_metadata(&waiving, at(0));
+    let joining = fetch(&mut leader, F3, 10, 1).proposal.unwrap();
+    let _ = leader.isr_decided(joining.number, accepted(3, &[1, 2, 3]), at(1));
+    let _ = leader.on_metadata(&waiving, at(2));
+    assert_eq!(leader.min_isr.racks.waived, None);
+}
+
+#[test]
+fn a_full_or_hung_follower_stays_if_it_is_the_last_of_its_rack() {
+    for (follower, is_needed) in [(F2, false), (F3, true)] {
+        let mut leader = leader(&[1, 2, 3], 2);
+        let _ = leader.on_metadata(&in_two_racks(&[1, 2, 3], 2, None), at(0));
+        let step = leader.on_hung_followers(&[follower].into(), true, at(1));
+        leader.set_full(follower, true);
+        assert_eq!(
+            (step.proposal.is_none(), leader.needs_full_follower()),
+            (is_needed, is_needed)
+        );
+    }
 }

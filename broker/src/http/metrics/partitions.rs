@@ -101,7 +101,7 @@ pub fn scrape(
                 .get_or_create(&[("topic", hosted.topic.to_string())])
                 .set(of_topic.partitions.len() as i64);
         }
-        let health = IsrHealth::of(image, &of_topic.name, partition);
+        let health = IsrHealth::of(&image, &of_topic.name, partition);
         let rows = [
             (
                 "kafka_topic_partition_current_offset",

@@ -1,5 +1,5 @@
 //! After healing, every partition has a leader, a full ISR, and equal log end offsets that the high
-//! watermark has reached. No reassignment or stray log remains.
+//! watermark has reached. No reassignment, waiver or stray log remains.
 
 use super::{Checker, State, Verdict};
 
@@ -45,6 +45,9 @@ pub fn converged(state: &State<'_>) -> Verdict {
                 "partition {number}: in sync are {:?} of {:?}",
                 decided.isr, decided.replicas
             ));
+        }
+        if let Some(rack) = &decided.waived_rack {
+            return Err(format!("partition {number} still waives rack {rack}"));
         }
         let end = partition
             .replicas

@@ -1,5 +1,6 @@
 //! The events that checkers observe. An event reports what happened and never judges it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,17 @@ pub enum Event {
         /// The number of the broker's process, which increases with each restart.
         run: u64,
         leader_epoch: LeaderEpoch,
+    },
+    /// The run has `min.insync.racks`, and each broker is in a rack.
+    Sites {
+        racks: BTreeMap<BrokerId, String>,
+        min_racks: usize,
+    },
+    /// A leader admitted an `acks=all` write. The ISR and the waiver are as that leader knows them.
+    Admitted {
+        partition: PartitionNumber,
+        isr: Vec<BrokerId>,
+        waived_rack: Option<String>,
     },
     /// A leader's high watermark changed.
     HighWatermark {

@@ -36,6 +36,7 @@ mod replication_quorum_superset;
 mod restart_is_new;
 mod sequences_are_kept;
 mod shutdown_hands_over;
+mod sites_survive;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -159,6 +160,7 @@ impl Default for Checkers {
                 Box::<failover_after_both_died::FailoverAfterBothDied>::default(),
                 Box::<moves_give_nothing_up::MovesGiveNothingUp>::default(),
                 Box::<balancer_keeps_its_rules::BalancerKeepsItsRules>::default(),
+                Box::<sites_survive::SitesSurvive>::default(),
                 Box::<given_up_is_salvaged::GivenUpIsSalvaged>::default(),
             ],
             cuts: BTreeMap::new(),

@@ -28,7 +28,9 @@ use kuorum_rules::balance::{self, Settings, Standings};
 use kuorum_rules::config_files::ConfigFiles;
 use kuorum_rules::handovers::{self, ELECTION_WAIT, PendingCommand};
 use kuorum_rules::heartbeats::{SessionId, Timings};
-use kuorum_rules::{Decision, Heartbeats, activation, brokers, decide, isr, leaders, tick};
+use kuorum_rules::{
+    Decision, Heartbeats, activation, brokers, decide, isr, leaders, tick, waivers,
+};
 
 use super::plan::Plan;
 use crate::random::Random;
@@ -95,9 +97,11 @@ impl Controller {
                 ("min.insync.replicas", plan.topics[0].min_isr.to_string()),
             ]
         });
+        let min_racks = (plan.sites).map(|sites| ("min.insync.racks", sites.min_racks.to_string()));
         let mut controller = Self {
             file: settings
                 .chain(defaults)
+                .chain(min_racks)
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             standings: Standings::default(),
@@ -388,6 +392,12 @@ impl Controller {
                         brokers.swap(place, random.below(place + 1));
                     }
                 }
+                // Take one broker from each rack in turn.
+                let shuffled = brokers.clone();
+                brokers.sort_by_key(|id| {
+                    let earlier = shuffled.iter().take_while(|other| *other != id);
+                    (earlier.filter(|other| plan.rack_of(**other) == plan.rack_of(*id))).count()
+                });
                 brokers.truncate(plan.replication_factor);
                 placement.push(brokers);
             }
@@ -451,6 +461,13 @@ impl Controller {
             let decision = brokers::drain(&self.image, &self.soft, broker, draining);
             let _ = self.commit(decision);
         }
+    }
+
+    /// Gives up a rack. Returns the number of partitions that waive it, or `None` if it is refused.
+    pub(super) fn give_up(&mut self, rack: &str) -> Option<usize> {
+        self.active?;
+        let decision = waivers::give_up(&self.image, &self.soft, rack).ok()?;
+        Some(self.commit(decision).waived)
     }
 
     /// Requests an unclean election for each leaderless partition of `topic`.

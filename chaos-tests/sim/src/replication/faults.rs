@@ -26,7 +26,7 @@ impl World {
         self.plan_fault();
         let faults = self.plan.faults;
         type Fault = fn(&mut World, BrokerId);
-        let kinds: [(usize, Fault); 19] = [
+        let kinds: [(usize, Fault); 20] = [
             (faults.kill, World::kill),
             (faults.power_cut, World::cut_power),
             (faults.power_cut_everywhere, World::cut_power_everywhere),
@@ -46,6 +46,7 @@ impl World {
             (faults.reassign, World::move_replicas),
             (faults.decommission, World::decommission),
             (faults.damage, World::damage),
+            (faults.site, World::hurt_site),
         ];
         let total: usize = kinds.iter().map(|(weight, _)| weight).sum();
         if total == 0 {

@@ -202,6 +202,8 @@ pub(super) struct Network {
     cut: BTreeSet<(Peer, Peer)>,
     /// The brokers whose responses to followers are lost if they contain records.
     dropping_large: BTreeSet<Peer>,
+    /// The links that other traffic fills, so that no records get through them.
+    saturated_links: BTreeSet<(Peer, Peer)>,
     /// While links are saturated, a follower gets records of a partition only once per this
     /// interval.
     saturation: Option<Duration>,
@@ -217,6 +219,7 @@ impl Network {
         Self {
             cut: BTreeSet::new(),
             dropping_large: BTreeSet::new(),
+            saturated_links: BTreeSet::new(),
             saturation: None,
             next_turns: BTreeMap::new(),
             weather,
@@ -237,12 +240,14 @@ impl Network {
     /// Restores the link from `from` to `to`.
     pub(super) fn mend(&mut self, from: Peer, to: Peer) {
         self.cut.remove(&(from, to));
+        self.saturated_links.remove(&(from, to));
     }
 
     /// Restores all links.
     pub(super) fn mend_all(&mut self) {
         self.cut.clear();
         self.dropping_large.clear();
+        self.saturated_links.clear();
         self.saturation = None;
     }
 
@@ -274,9 +279,15 @@ impl Network {
         self.dropping_large.insert(from);
     }
 
-    /// Whether [`Self::drop_large`] applies to `message`.
-    pub(super) fn is_too_large(&self, from: Peer, message: &Message) -> bool {
-        self.dropping_large.contains(&from) && message.replicates().is_some()
+    /// Drops the records that `from` sends to `to`, while smaller messages still arrive.
+    pub(super) fn saturate_link(&mut self, from: Peer, to: Peer) {
+        self.saturated_links.insert((from, to));
+    }
+
+    /// Whether [`Self::drop_large`] or [`Self::saturate_link`] applies to `message`.
+    pub(super) fn is_too_large(&self, link: (Peer, Peer), message: &Message) -> bool {
+        (self.dropping_large.contains(&link.0) || self.saturated_links.contains(&link))
+            && message.replicates().is_some()
     }
 
     /// Whether messages from `from` to `to` are dropped.

@@ -162,13 +162,13 @@ impl World {
         }
     }
 
-    fn partition_image(&self, number: usize) -> PartitionImage {
+    pub(super) fn partition_image(&self, number: usize) -> PartitionImage {
         let (topic, index) = self.partitions[number];
         let partition = self.controller.image().partition(topic, index);
         PartitionImage::clone(partition.expect("no topic is deleted"))
     }
 
-    fn leader_epochs(&self) -> Vec<LeaderEpoch> {
+    pub(super) fn leader_epochs(&self) -> Vec<LeaderEpoch> {
         let partitions = (0..self.partitions.len()).map(|number| self.partition_image(number));
         partitions.map(|partition| partition.leader_epoch).collect()
     }

@@ -1,11 +1,13 @@
 //! What a seed decides before the first event: the cluster's shape, its settings and the fault
 //! rates.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use crate::random::Random;
 use kuorum_metadata::mirror::SwitchKind;
+use kuorum_protocol::BrokerId;
 use kuorum_replication::Durability;
 
 /// The parameters of one run.
@@ -42,6 +44,24 @@ pub struct Plan {
     pub balancer: Option<(&'static str, u64)>,
     /// Set if the topic is a mirror.
     pub mirror: Option<MirrorPlan>,
+    /// Set if the brokers are in racks.
+    pub sites: Option<Sites>,
+}
+
+/// The racks of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Sites {
+    /// One letter for each broker, which is the name of its rack.
+    pub racks: &'static str,
+    /// `min.insync.racks`.
+    pub min_racks: usize,
+}
+
+impl Sites {
+    /// Whether `min.insync.racks` cannot be met if any rack is missing.
+    pub(super) fn needs_all_racks(self) -> bool {
+        BTreeSet::from_iter(self.racks.chars()).len() == self.min_racks
+    }
 }
 
 /// What a mirror's source does, and how the mirror ends.
@@ -112,6 +132,8 @@ pub struct Faults {
     pub decommission: usize,
     /// A closed segment gets a flipped bit, is cut short or is deleted.
     pub damage: usize,
+    /// A site is separated from the others, destroyed or given up.
+    pub site: usize,
 }
 
 /// The network's behaviour. Only `distance` also applies outside the fault phase.
@@ -195,6 +217,7 @@ impl Plan {
             reassign: 0,
             decommission: 0,
             damage: 0,
+            site: 0,
         };
         let faults = Faults {
             every: pick(
@@ -253,6 +276,7 @@ impl Plan {
             network,
             balancer: None,
             mirror: None,
+            sites: None,
         };
         if random.below(2) == 0 {
             plan.faults.reassign = 4;
@@ -278,6 +302,53 @@ impl Plan {
             pick(random, &[300, 800]),
         ));
         plan
+    }
+
+    /// The plan of a seed with two or three sites. Only the destruction of a site loses disks.
+    #[must_use]
+    pub fn with_sites(seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 0x73_6974_6573);
+        let mut plan = Self::from_seed(seed);
+        let (racks, min_racks, replication_factor, min_isr) = pick(
+            random,
+            &[
+                ("aabb", 2, 4, 2),
+                ("aabb", 2, 4, 2),
+                ("aaabbb", 2, 4, 2),
+                ("aabb", 2, 3, 2),
+                ("aabb", 2, 2, 1),
+                ("aaab", 2, 2, 1),
+                ("abc", 2, 3, 2),
+                ("aabbcc", 2, 3, 2),
+                ("aabbcc", 3, 3, 2),
+            ],
+        );
+        plan.sites = Some(Sites { racks, min_racks });
+        (plan.brokers, plan.replication_factor) = (racks.len(), replication_factor);
+        plan.topics = vec![Topic {
+            name: TRANSFERS,
+            partitions: pick(random, &[1, 2, 3]),
+            min_isr,
+            unclean: false,
+        }];
+        plan.durability = Durability::Flushed;
+        plan.network.distance = Duration::from_millis(pick(random, &[0, 10]));
+        plan.balancer = pick(random, &[None, Some(("heal", 300)), Some(("balance", 800))]);
+        plan.faults = Faults {
+            site: pick(random, &[4, 12]),
+            disk: 0,
+            wipe: 0,
+            policy: 0,
+            unclean_election: 0,
+            ..plan.faults
+        };
+        plan
+    }
+
+    /// Returns a broker's rack, if the run has racks.
+    pub(super) fn rack_of(&self, broker: BrokerId) -> Option<String> {
+        let letter = self.sites?.racks.chars().nth(broker.0 as usize - 1)?;
+        Some(letter.to_string())
     }
 
     /// The plan of a seed with damaged segments, and without the faults that may take away the last
@@ -406,6 +477,7 @@ impl Plan {
                 reassign: 0,
                 decommission: 0,
                 damage: 0,
+                site: 0,
             },
             network: Network {
                 lost: 0,
@@ -416,6 +488,7 @@ impl Plan {
             },
             balancer: None,
             mirror: None,
+            sites: None,
         }
     }
 
@@ -458,6 +531,9 @@ impl fmt::Display for Plan {
         }
         if let Some(mirror) = self.mirror {
             write!(f, ", {mirror:?}")?;
+        }
+        if let Some(sites) = self.sites {
+            write!(f, ", {sites:?}")?;
         }
         match self.balancer {
             Some((mode, delay)) => write!(f, ", balancer in mode {mode} after {delay} ms"),

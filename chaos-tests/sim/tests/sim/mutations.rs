@@ -6,7 +6,9 @@ use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{run, run_with_balancer, run_with_damage, run_with_mirror};
+use kuorum_sim::replication::{
+    run, run_with_balancer, run_with_damage, run_with_mirror, run_with_sites,
+};
 use kuorum_sim::{Options, clocks, shares, transactions};
 
 /// A mutation, the number of seeds to try, and the checkers that may detect it.
@@ -236,6 +238,19 @@ const OF_BALANCER: &[Row] = &[
         200,
         &["balancer-keeps-its-rules"],
     ),
+];
+
+const OF_SITES: &[Row] = &[
+    (Mutation::AdmissionIgnoresRacks, 30, &["sites-survive"]),
+    (
+        Mutation::HighWatermarkIgnoresRacks,
+        30,
+        &["isr-join", "no-wedge"],
+    ),
+    (Mutation::ElrIgnoresRacks, 30, &["sites-survive"]),
+    (Mutation::CancelIgnoresRacks, 2_000, &["sites-survive"]),
+    (Mutation::GivenUpRackStaysUnfenced, 30, &["no-wedge"]),
+    (Mutation::BalancerIgnoresMinRacks, 300, &["sites-survive"]),
 ];
 
 /// Mutations that runs with a mirror must detect.
@@ -541,9 +556,19 @@ fn the_replay_of_the_journal_is_missed() {
 #[test]
 #[ignore = "a mutation: `make sim-mutations` runs it"]
 fn every_rule_of_the_balancer_is_missed() {
-    for (rule, seeds, guards) in OF_BALANCER {
-        let found = (1..=*seeds)
-            .find_map(|seed| Some((seed, run_with_balancer(seed, without(*rule)).violation?)));
+    expect_violations(OF_BALANCER, run_with_balancer);
+}
+
+#[test]
+#[ignore = "a mutation: `make sim-mutations` runs it"]
+fn every_rule_of_sites_is_missed() {
+    expect_violations(OF_SITES, run_with_sites);
+}
+
+fn expect_violations<T>(rows: &[Row], run: fn(u64, Options) -> kuorum_sim::Outcome<T>) {
+    for (rule, seeds, guards) in rows {
+        let found =
+            (1..=*seeds).find_map(|seed| Some((seed, run(seed, without(*rule)).violation?)));
         let (seed, found) = found.unwrap_or_else(|| panic!("{rule:?}: no seed misses it"));
         assert!(guards.contains(&found.checker), "{rule:?}: {found}");
         println!("{rule:?}: seed {seed}: {found}");
@@ -634,6 +659,7 @@ fn every_rule_has_a_row() {
     let rows: BTreeSet<String> = ROWS
         .iter()
         .chain(OF_BALANCER)
+        .chain(OF_SITES)
         .chain(OF_MIRRORS)
         .chain(OF_GROUPS)
         .chain(OF_SHARES)
@@ -663,13 +689,14 @@ fn every_rule_has_a_row() {
 #[test]
 #[ignore = "a mutation: `make sim-mutations` runs it"]
 fn every_property_is_seen_to_refuse() {
-    let sure = ROWS
-        .iter()
-        .chain(OF_BALANCER)
-        .filter_map(|(.., guards)| match guards {
-            [only] => Some(*only),
-            _ => None,
-        });
+    let sure =
+        ROWS.iter()
+            .chain(OF_BALANCER)
+            .chain(OF_SITES)
+            .filter_map(|(.., guards)| match guards {
+                [only] => Some(*only),
+                _ => None,
+            });
     let seen: BTreeSet<&str> = sure
         .chain(checkers::SHOWN_BY_HISTORIES.iter().copied())
         .collect();

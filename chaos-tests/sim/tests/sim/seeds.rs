@@ -1,7 +1,9 @@
 //! A few seeds of each world pass and replay exactly. `make sim SEEDS=n` runs more.
 
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_damage, run_with_mirror};
+use kuorum_sim::replication::{
+    Tally, run, run_with_balancer, run_with_damage, run_with_mirror, run_with_sites,
+};
 use kuorum_sim::{Options, clocks, shares, transactions};
 
 /// Enough seeds to cover every kind of fault, and few enough for every build.
@@ -50,6 +52,17 @@ fn nothing_is_found_with_the_balancer() {
         }
     }
     assert!(total.balanced > 10, "{total}");
+}
+
+#[test]
+fn nothing_is_found_with_sites() {
+    let mut total = Tally::default();
+    for seed in 1..=12 {
+        let outcome = run_with_sites(seed, Options::default());
+        total += outcome.tally;
+        assert_eq!(outcome.violation, None, "make sim SEED={seed}");
+    }
+    assert!(total.sites_destroyed > 3 && total.waivers > 5, "{total}");
 }
 
 #[test]

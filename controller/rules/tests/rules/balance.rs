@@ -2,6 +2,8 @@
 //!
 //! [`Cluster::round`] checks the invariants on every plan, so each test checks them too.
 
+mod racks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,6 +5,7 @@
 
 use kuorum_metadata::PartitionImage;
 use kuorum_metadata::record::LeaderRecoveryState;
+use kuorum_metadata::{MetadataImage, MinIsr};
 use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
 use kuorum_rules::election::{ElectionConfig, Eligibility, Policy, change, elect};
 
@@ -134,6 +135,8 @@ fn outcome(given: &str) -> String {
         adding_replicas: Vec::new(),
         removing_replicas: Vec::new(),
         original_replicas: Vec::new(),
+        waived_rack: None,
+        spread_reduced: false,
     };
     let eligibility = |replica: BrokerId| {
         if members("active").contains(&replica) {
@@ -157,10 +160,16 @@ fn outcome(given: &str) -> String {
     };
     let config = ElectionConfig {
         policy,
-        min_isr: get("min").map_or(1, |min| min.parse().unwrap()),
+        min_isr: MinIsr::of_replicas(get("min").map_or(1, |min| min.parse().unwrap())),
     };
-    let elected = elect(&partition, eligibility, config);
-    let Some(change) = change(TopicId::ZERO, 0, &partition, &elected, "test") else {
+    let elected = elect(&partition, eligibility, &config);
+    let Some(change) = change(
+        &MetadataImage::default(),
+        (TopicId::ZERO, 0),
+        &partition,
+        &elected,
+        "test",
+    ) else {
         return "nothing".to_owned();
     };
     assert_eq!(change.partition_epoch, PartitionEpoch(8));

@@ -127,7 +127,7 @@ fn kuorum_version_cannot_be_lowered() {
     let mut world = World::new();
     let refused = update(&mut world, &[("kuorum.version", 0, DOWN)], false);
     assert!(refused.message.unwrap().contains("may already store"));
-    assert_eq!(world.image.feature("kuorum.version"), 5);
+    assert_eq!(world.image.feature("kuorum.version"), 6);
 }
 
 /// Builds the feature levels that controllers 1, 2 and 3 report, from one character each: `n` runs

@@ -61,6 +61,26 @@ impl World {
         self.write_ledger(broker, number, leader_epoch, high_watermark);
     }
 
+    /// Tells the checkers with which ISR a leader has just admitted an `acks=all` write.
+    pub(super) fn watch_admission(&mut self, broker: BrokerId, number: PartitionNumber) {
+        let (topic, index) = self.partitions[number];
+        let known = (self.nodes[&broker].image()).and_then(|image| image.partition(topic, index));
+        let waived_rack = known.and_then(|partition| partition.waived_rack.clone());
+        let isr = self.hosted(broker, number).and_then(|hosted| {
+            let replica = hosted.lock();
+            Some(Vec::from_iter(
+                replica.partition.leader()?.isr().committed().clone(),
+            ))
+        });
+        if let Some(isr) = isr {
+            self.checkers.event(&Event::Admitted {
+                partition: number,
+                isr,
+                waived_rack,
+            });
+        }
+    }
+
     /// Adds newly committed records to the ledger. For a leader deposed by an unclean election,
     /// only the records that the election kept count.
     pub(super) fn write_ledger(

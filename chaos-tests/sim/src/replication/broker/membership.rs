@@ -42,7 +42,7 @@ impl World {
             incarnation_id,
             listeners: Vec::new(),
             http: String::new(),
-            rack: None,
+            rack: self.plan.rack_of(broker),
             directories: vec![directory],
             version: "sim".to_owned(),
             file: None,

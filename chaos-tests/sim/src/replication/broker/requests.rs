@@ -329,6 +329,9 @@ impl World {
             }
             Ok(appended)
         });
+        if asked.acks == Acks::All && matches!(appended, Some(Ok(_))) {
+            self.watch_admission(broker, number);
+        }
         let appended = match appended {
             Some(Err(ProduceError::Held { since })) if now < hold::refuse_at(since, timeout) => {
                 return self.try_again_soon(broker, number, batch, asked);
