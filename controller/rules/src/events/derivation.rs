@@ -2,7 +2,7 @@
 //!
 //! The records are applied one by one to a copy of the image. There is no other input.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kuorum_metadata::delta::MetadataDelta;
@@ -38,6 +38,10 @@ pub fn derive_spanning(
     at: Timestamp,
     records: &[MetadataRecord],
 ) -> Vec<Event> {
+    let registering = records.iter().filter_map(|record| match record {
+        MetadataRecord::RegisterBroker(broker) => Some(broker.broker_id),
+        _ => None,
+    });
     let mut derivation = Derivation {
         image: before.clone(),
         delta: MetadataDelta::default(),
@@ -45,6 +49,7 @@ pub fn derive_spanning(
         found: Vec::new(),
         created: BTreeMap::new(),
         grown: BTreeMap::new(),
+        registering: registering.collect(),
     };
     // Informational records (those that do not change the image) are serialized apart from the
     // others, so their original position in the entry is lost. Process them last, so that every
@@ -166,6 +171,8 @@ struct Derivation {
     /// event in the list `found`. `grown` does the same for `PartitionsAdded` events.
     created: BTreeMap<TopicId, usize>,
     grown: BTreeMap<TopicId, usize>,
+    /// The brokers that register in the current metadata log entry.
+    registering: BTreeSet<BrokerId>,
 }
 
 impl Derivation {
@@ -209,6 +216,7 @@ impl Derivation {
             | MetadataRecord::UnregisterBroker { .. }
             | MetadataRecord::BrokerRegistrationChange { .. }
             | MetadataRecord::BrokerDecommission { .. }
+            | MetadataRecord::BrokerFormerRack { .. }
             | MetadataRecord::BrokerDrain { .. } => self.broker(record),
             MetadataRecord::SalvageReplay {
                 item,
@@ -517,6 +525,31 @@ impl Derivation {
                     version: broker.version.clone(),
                 };
                 push(broker.broker_id, cause, what);
+                // Below the feature level of racks, a controller may run a release that cannot read
+                // this event in a snapshot.
+                if let Some(known) = known.filter(|known| known.rack != broker.rack)
+                    && self.image.supports_racks()
+                {
+                    let what = EventKind::BrokerRackChanged {
+                        rack: broker.rack.clone(),
+                        previous_rack: known.rack.clone(),
+                        unconfirmed: known.former_rack.is_some(),
+                    };
+                    push(broker.broker_id, cause, what);
+                }
+            }
+            // If the broker registers in the same entry, it has returned to its former rack, and
+            // its registration yields the event.
+            MetadataRecord::BrokerFormerRack {
+                broker_id,
+                rack: None,
+            } if !self.registering.contains(broker_id) => {
+                let known = self.image.broker(*broker_id);
+                let racks = known.and_then(|it| it.rack.clone().zip(it.former_rack.clone()));
+                if let Some((rack, former_rack)) = racks {
+                    let what = EventKind::BrokerRackConfirmed { rack, former_rack };
+                    push(*broker_id, "requested by an operator", what);
+                }
             }
             MetadataRecord::UnregisterBroker {
                 broker_id,

@@ -45,6 +45,11 @@ pub(super) fn differences(before: &PartitionImage, after: &PartitionImage) -> Ve
         });
     }
     isr_difference(before, after, &mut kinds);
+    if before.waived_rack != after.waived_rack {
+        let (ended, begun) = (before.waived_rack.clone(), after.waived_rack.clone());
+        kinds.extend(ended.map(|rack| EventKind::RackWaiverEnded { rack }));
+        kinds.extend(begun.map(|rack| EventKind::RackWaived { rack }));
+    }
     let recovered = |partition: &PartitionImage| {
         partition.leader_recovery_state == LeaderRecoveryState::Recovered
     };

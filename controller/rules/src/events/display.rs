@@ -47,6 +47,22 @@ impl EventKind {
             Self::DrainEnded => write!(f, "may lead again"),
             Self::DecommissionStarted => write!(f, "is being decommissioned"),
             Self::DecommissionCancelled => write!(f, "is no longer being decommissioned"),
+            Self::BrokerRackChanged {
+                rack,
+                previous_rack,
+                unconfirmed,
+            } => {
+                let [rack, previous] =
+                    [rack, previous_rack].map(|it| it.as_deref().unwrap_or("(none)"));
+                write!(f, "rack {rack}, was {previous}")?;
+                match unconfirmed {
+                    true => write!(f, "; it counts for no rack until this is confirmed"),
+                    false => Ok(()),
+                }
+            }
+            Self::BrokerRackConfirmed { rack, former_rack } => {
+                write!(f, "confirmed in rack {rack}, was {former_rack}")
+            }
             Self::LogDirectoriesOffline {
                 offline, online, ..
             } => write!(
@@ -138,6 +154,8 @@ impl EventKind {
             Self::ElrChanged { elr, previous_elr } => {
                 write!(f, "eligible {}, was {}", List(elr), List(previous_elr))
             }
+            Self::RackWaived { rack } => write!(f, "commits without rack {rack}"),
+            Self::RackWaiverEnded { rack } => write!(f, "the waiver of rack {rack} has ended"),
             Self::ReassignmentStarted {
                 adding, removing, ..
             } => write!(

@@ -56,6 +56,16 @@ pub enum EventKind {
     /// The broker's decommission was cancelled, so it keeps its remaining replicas and can get new
     /// ones.
     DecommissionCancelled,
+    /// A broker registered with another `broker.rack` than before.
+    BrokerRackChanged {
+        rack: Option<String>,
+        previous_rack: Option<String>,
+        /// Whether the broker counts for no rack in `min.insync.racks` until an operator confirms
+        /// the change.
+        unconfirmed: bool,
+    },
+    /// An operator confirmed that a broker has moved from `former_rack` to `rack`.
+    BrokerRackConfirmed { rack: String, former_rack: String },
     /// Log directories of a broker have failed.
     LogDirectoriesOffline {
         broker_epoch: BrokerEpoch,
@@ -116,6 +126,10 @@ pub enum EventKind {
         elr: Vec<BrokerId>,
         previous_elr: Vec<BrokerId>,
     },
+    /// The partition commits records without `rack`, because an operator has given the rack up.
+    RackWaived { rack: String },
+    /// The partition no longer waives `rack`, so `min.insync.racks` applies in full again.
+    RackWaiverEnded { rack: String },
     /// Replicas begin to move.
     ReassignmentStarted {
         replicas: Vec<BrokerId>,
@@ -311,6 +325,8 @@ impl EventKind {
         "drain_ended",
         "decommission_started",
         "decommission_cancelled",
+        "broker_rack_changed",
+        "broker_rack_confirmed",
         "log_directories_offline",
         "topic_created",
         "topic_deleted",
@@ -323,6 +339,8 @@ impl EventKind {
         "isr_expanded",
         "isr_changed",
         "elr_changed",
+        "rack_waived",
+        "rack_waiver_ended",
         "reassignment_started",
         "reassignment_completed",
         "reassignment_cancelled",
@@ -367,6 +385,8 @@ impl EventKind {
             Self::DrainEnded => "drain_ended",
             Self::DecommissionStarted => "decommission_started",
             Self::DecommissionCancelled => "decommission_cancelled",
+            Self::BrokerRackChanged { .. } => "broker_rack_changed",
+            Self::BrokerRackConfirmed { .. } => "broker_rack_confirmed",
             Self::LogDirectoriesOffline { .. } => "log_directories_offline",
             Self::TopicCreated { .. } => "topic_created",
             Self::TopicDeleted { .. } => "topic_deleted",
@@ -379,6 +399,8 @@ impl EventKind {
             Self::IsrExpanded(_) => "isr_expanded",
             Self::IsrChanged(_) => "isr_changed",
             Self::ElrChanged { .. } => "elr_changed",
+            Self::RackWaived { .. } => "rack_waived",
+            Self::RackWaiverEnded { .. } => "rack_waiver_ended",
             Self::ReassignmentStarted { .. } => "reassignment_started",
             Self::ReassignmentCompleted { .. } => "reassignment_completed",
             Self::ReassignmentCancelled { .. } => "reassignment_cancelled",

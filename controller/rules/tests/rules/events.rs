@@ -16,7 +16,7 @@ use kuorum_protocol::{
     ProducerEpoch, ProducerId, Timestamp, TopicId,
 };
 use kuorum_rules::events::{Event, EventFilter, EventId, EventKind, History, Overrun, derive};
-use kuorum_rules::reports;
+use kuorum_rules::{racks, reports};
 use uuid::Uuid;
 
 use crate::world::{World, ids};
@@ -351,6 +351,61 @@ fn rows() {
         world.put(record(&world));
         assert_eq!(told(&world, before), expected, "{what}");
     }
+}
+
+#[test]
+fn a_waiver_begins_and_ends() {
+    let mut world = World::with_brokers(3);
+    world.topic("a", "1,2,3");
+    let before = world.history.end();
+    for (epoch, rack) in [(1, Some("b")), (2, Some("b")), (3, None)] {
+        let waived = Some(rack.map(str::to_owned));
+        world.put(change(&world, epoch, |it| it.waived_rack = waived));
+    }
+    assert_eq!(
+        told(&world, before),
+        [
+            "rack_waived | a-0: commits without rack b | why",
+            "rack_waiver_ended | a-0: the waiver of rack b has ended | why",
+        ]
+    );
+}
+
+#[test]
+fn a_change_of_rack_is_undone_or_confirmed() {
+    fn restart(world: &mut World, broker: i32, rack: &str) {
+        world.fence(broker);
+        let mut request = world.request(broker);
+        request.rack = Some(rack.to_owned());
+        world.register(&request).unwrap();
+        world.beat(broker);
+    }
+    let mut world = World::with_brokers(2);
+    restart(&mut world, 1, "a");
+    restart(&mut world, 2, "b");
+    world.topic("a", "1,2");
+    let set = world.set(
+        ConfigResource::ClusterDefault,
+        "min.insync.racks",
+        Some("2"),
+    );
+    assert!(set.is_ok(), "{set:?}");
+    let before = world.history.end();
+    for rack in ["c", "b", "d"] {
+        restart(&mut world, 2, rack);
+    }
+    world.commit(racks::confirm(&world.image, BrokerId(2), "d").unwrap());
+    let mut found = told(&world, before);
+    found.retain(|line| line.starts_with("broker_rack_"));
+    assert_eq!(
+        found,
+        [
+            "broker_rack_changed | broker 2: rack c, was b; it counts for no rack until this is confirmed | broker restarted",
+            "broker_rack_changed | broker 2: rack b, was c | broker restarted",
+            "broker_rack_changed | broker 2: rack d, was b; it counts for no rack until this is confirmed | broker restarted",
+            "broker_rack_confirmed | broker 2: confirmed in rack d, was b | requested by an operator",
+        ]
+    );
 }
 
 #[test]

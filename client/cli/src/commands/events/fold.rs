@@ -146,6 +146,10 @@ fn merge_key(event: &Event) -> Option<String> {
                 None => format!("no leader, previously {before}"),
             })
         }
+        "rack_waived" | "rack_waiver_ended" => {
+            let (_partition, what) = event.message.split_once(": ")?;
+            Some(what.to_owned())
+        }
         _ => None,
     }
 }
@@ -227,5 +231,21 @@ mod tests {
         assert!(are_complete(&lines[8..], 0));
         assert!(are_complete(&lines[3..6], 0), "they stand for themselves");
         assert_eq!(each(events).len(), 12);
+    }
+
+    #[test]
+    fn waivers_of_an_internal_topic_are_merged() {
+        let waived = |partition: i32| Event {
+            message: format!("__t-{partition}: commits without rack b: 2"),
+            ..event(
+                partition.into(),
+                0,
+                ("__t", partition),
+                "rack_waived",
+                &json!({}),
+            )
+        };
+        let lines = Vec::from_iter(folded([0, 1].map(waived)).iter().map(Line::message));
+        assert_eq!(lines, ["__t, 2 partitions: commits without rack b: 2"]);
     }
 }
