@@ -184,6 +184,7 @@ declare namespace Api {
     decommissioning?: boolean
     directories: Array<string>
     draining?: boolean
+    former_rack?: string | null
     http: string
     id: number
     in_sync: number
@@ -273,6 +274,9 @@ declare namespace Api {
     retention?: null | RetentionPreview
   }
   type ConfigSource = "topic" | "group" | "broker" | "cluster_default" | "broker_file" | "controller_file" | "default"
+  type ConfirmRack = {
+    broker: number
+  }
   type ConnectedClient = {
     address: string
     broker: number
@@ -447,6 +451,9 @@ declare namespace Api {
   type FullWindow = {
     head_offset: number
     records: number
+  }
+  type GiveUpRack = {
+    dry_run?: boolean
   }
   type Group = {
     coordinator?: number | null
@@ -777,6 +784,7 @@ declare namespace Api {
     topic: string
     unclean_heir?: number | null
     unfilled?: Array<number>
+    waived_rack?: string | null
   }
   type PartitionAssignment = {
     partition: number
@@ -819,6 +827,10 @@ declare namespace Api {
     producer_epoch: number
     producer_id: number
     transaction_start_offset?: number | null
+  }
+  type PartitionSample = {
+    count: number
+    sample: Array<string>
   }
   type PartitionTruncated = {
     error?: string | null
@@ -902,6 +914,7 @@ declare namespace Api {
     id: number
     lag?: number | null
     log_end_offset?: number | null
+    rack?: string | null
     reachable?: boolean | null
     role: QuorumRole
   }
@@ -914,6 +927,39 @@ declare namespace Api {
     entity: { [key: string]: string | null }
     set?: { [key: string]: number }
     unset?: Array<string>
+  }
+  type Rack = {
+    active_brokers: Array<number>
+    brokers: Array<number>
+    given_up: boolean
+    name: string
+    unconfirmed_brokers: Array<number>
+    voters: Array<number>
+    waived_partitions: number
+  }
+  type RackGivenUp = {
+    dry_run: boolean
+    fenced_brokers: Array<number>
+    filtered?: boolean
+    leaderless: PartitionSample
+    new_leaders: number
+    rack: string
+    running_brokers: Array<number>
+    under_min_isr: PartitionSample
+    waived_partitions: number
+  }
+  type RackStopCheck = {
+    brokers: Array<number>
+    obstacles: Array<HealthReason>
+    rack: string
+    safe: boolean
+    voters: Array<number>
+    voters_without_rack: Array<number>
+  }
+  type Racks = {
+    brokers_without_rack: Array<number>
+    items: Array<Rack>
+    voters_without_rack: Array<number>
   }
   type RateSeries = {
     bytes_in: Array<number | null>
@@ -964,7 +1010,9 @@ declare namespace Api {
     allow_replication_factor_change?: boolean
     brokers?: Array<number> | null
     dry_run?: boolean
+    max_partitions?: number | null
     partitions?: Array<PartitionAssignment> | null
+    replicas_per_rack?: number | null
     replication_factor?: number | null
     throttle?: number | null
     topics?: Array<string> | null

@@ -8,9 +8,11 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BalancerMode {
-    /// Moves replicas only off brokers that are being decommissioned.
+    /// Moves replicas only off brokers that are being decommissioned, and orders replicas by
+    /// `leader.preferred.racks`.
     Off,
     /// Like `off`, and also replaces the replicas of brokers and log directories that stay offline.
+    /// When a rack returns, spreads the replaced replicas over the racks again.
     Heal,
     /// Like `heal`, and also balances disk usage, rack placement, replica counts and preferred
     /// leaders.
@@ -57,8 +59,9 @@ pub struct Balancer {
 pub struct BalancerMove {
     pub topic: String,
     pub partition: i32,
-    /// The reason for the move: `decommission`, `heal` (replacing a lost replica), or the balancing
-    /// of `disk`, `rack`, `replicas` or `leaders`.
+    /// The reason for the move: `decommission`, `heal` (replacing a lost replica), `preferred_racks`
+    /// (ordering the replicas by `leader.preferred.racks`), or the balancing of `disk`, `rack`,
+    /// `replicas` or `leaders`.
     pub goal: String,
     /// `running` or `planned`.
     pub state: String,
@@ -75,7 +78,8 @@ pub struct BalancerMove {
 /// A condition that prevents the balancer from moving some replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalancerBlocker {
-    /// The kind of obstacle, such as `WAITING`, `NO_BROKER`, `NO_ROOM` or `MOVE_STALLED`.
+    /// The kind of obstacle, such as `WAITING`, `NO_BROKER`, `NO_ROOM`, `TOO_FEW_RACKS` or
+    /// `MOVE_STALLED`.
     pub code: String,
     /// The broker whose replicas cannot be moved; `null` if the obstacle applies to all brokers.
     pub broker: Option<i32>,

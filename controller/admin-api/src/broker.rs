@@ -26,6 +26,11 @@ pub struct Broker {
     /// Identifies this run of the broker process.
     pub incarnation_id: String,
     pub rack: Option<String>,
+    /// The rack that the broker had before it registered with `rack`. While this is present, the
+    /// broker counts for no rack in `min.insync.racks`. It is cleared when the broker returns with
+    /// its former rack, or by `POST /racks/{rack}/confirm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_rack: Option<String>,
     pub listeners: Vec<ListenerAddress>,
     /// The `host:port` of the broker's health and metrics endpoints.
     pub http: String,

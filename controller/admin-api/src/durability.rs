@@ -18,6 +18,20 @@ pub const PAGE_CACHE: &str = "page.cache";
 /// replicas, including the leader, and `unclean` is whether unclean leader election is enabled.
 #[must_use]
 pub fn survives(durability: &str, min_isr: usize, unclean: bool) -> Option<String> {
+    survives_in_racks(durability, min_isr, 1, unclean)
+}
+
+/// Like [`survives`], for a topic whose in-sync replicas must be in `min_racks` racks. Like
+/// `min_isr`, that number must already be capped at the number of replicas.
+#[must_use]
+pub fn survives_in_racks(
+    durability: &str,
+    min_isr: usize,
+    min_racks: usize,
+    unclean: bool,
+) -> Option<String> {
+    // Each of the racks has at least one in-sync replica.
+    let min_isr = min_isr.max(min_racks);
     let mut text = match durability {
         FLUSHED => {
             let disks = match min_isr.saturating_sub(1) {
@@ -34,6 +48,15 @@ pub fn survives(durability: &str, min_isr: usize, unclean: bool) -> Option<Strin
         }
         _ => return None,
     };
+    if min_racks > 1 {
+        let racks = match min_racks - 1 {
+            1 => "one rack".to_owned(),
+            more => format!("{more} racks"),
+        };
+        text.push_str(&format!(
+            ". It also survives the loss of any {racks} (min.insync.racks), unless it was acknowledged while a rack was given up"
+        ));
+    }
     if unclean {
         text.push_str(
             ". All of that only while there is no unclean election (unclean.leader.election.enable is true)",
@@ -95,5 +118,18 @@ mod tests {
             assert_eq!(text.contains("unclean"), unclean, "{text}");
         }
         assert_eq!(survives("ram", 2, false), None);
+    }
+
+    #[test]
+    fn racks_are_named_only_if_several_are_required() {
+        for (min_racks, disks, racks) in [
+            (1, "not for certain the loss of a disk", None),
+            (2, "any one disk", Some("any one rack")),
+            (3, "any 2 disks", Some("any 2 racks")),
+        ] {
+            let text = survives_in_racks(FLUSHED, 1, min_racks, false).expect("a value");
+            assert!(text.contains(disks), "{text}");
+            assert_eq!(text.contains(racks.unwrap_or("rack")), racks.is_some());
+        }
     }
 }

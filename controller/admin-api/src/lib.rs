@@ -32,6 +32,7 @@ mod problem;
 mod produce;
 mod quorum;
 mod quota;
+mod rack;
 mod rates;
 mod reassignment;
 mod record;
@@ -102,6 +103,7 @@ pub use quorum::{
     VoterPatch,
 };
 pub use quota::{Quota, QuotaPatch};
+pub use rack::{ConfirmRack, GiveUpRack, PartitionSample, Rack, RackGivenUp, Racks};
 pub use rates::{BrokerRates, RateSeries, Rates, RatesQuery};
 pub use reassignment::{
     PartitionAssignment, PlannedReassignment, Reassignment, ReassignmentPage, ReassignmentProgress,
@@ -129,7 +131,7 @@ pub use share::{
     UnblockedPartition,
 };
 pub use size::{BrokerDisk, BrokerSize, Sizes, SizesQuery, TopicSize};
-pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};
+pub use stop_check::{NodeRole, RackStopCheck, StopCheck, StopCheckQuery, StopChecks};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};
 pub use transaction::{
     HangingTransaction, HangingTransactions, PartitionProducer, Transaction, TransactionDetail,

@@ -58,6 +58,10 @@ pub struct Partition {
     /// If the partition has no leader: the replica that an unclean election would choose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_heir: Option<i32>,
+    /// The rack without which the partition acknowledges records, because an operator has given the
+    /// rack up. The waiver ends when the ISR spans `min.insync.racks` racks again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waived_rack: Option<String>,
     pub log_start_offset: Option<i64>,
     /// Consumers can read below this offset.
     pub high_watermark: Option<i64>,

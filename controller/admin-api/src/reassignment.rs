@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The body of `POST /reassignments`. Give either `partitions`, or `topics` with `brokers` or
-/// `replication_factor`.
+/// The body of `POST /reassignments`. Give either `partitions`, or `topics` with one of `brokers`,
+/// `replication_factor` and `replicas_per_rack`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReassignmentRequest {
@@ -22,6 +22,15 @@ pub struct ReassignmentRequest {
     /// Instead of `brokers`: adds replicas until every partition of `topics` has this many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<usize>,
+    /// Instead of `brokers`: adds, moves and removes replicas until every partition of `topics` has
+    /// exactly this many in every rack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas_per_rack: Option<usize>,
+    /// With `topics`: reassigns at most this many partitions, including those whose reassignment is
+    /// already running. If the response lists that many, repeat the request once they have moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub max_partitions: Option<usize>,
     /// The replication throttle for each broker, in bytes per second in each direction. Removed
     /// when the reassignments end.
     #[serde(default, skip_serializing_if = "Option::is_none")]

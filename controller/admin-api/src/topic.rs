@@ -28,7 +28,8 @@ pub struct Topic {
     pub leaderless: usize,
     /// The number of partitions with a replica out of sync.
     pub under_replicated: usize,
-    /// The number of partitions with fewer in-sync replicas than `min.insync.replicas`.
+    /// The number of partitions whose in-sync replicas are fewer than `min.insync.replicas`, or in
+    /// fewer racks than `min.insync.racks`.
     pub under_min_isr: usize,
     /// The number of partitions that are being reassigned.
     #[serde(default)]

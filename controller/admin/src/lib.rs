@@ -56,9 +56,9 @@ use routes::mirrors::{checks, follow, rejoin, switch};
 use routes::{
     acls, annotations, archive, audit, balancer, blocked_keys, brokers, clients, configs,
     elections, epochs, events, features, groups, health, incidents, index, matrix, metrics,
-    mirrors, partitions, probes, produce, quorum, quotas, rates, reassignments, records, recovery,
-    restore, salvage, scrub, sizes, stop_checks, topics, transactions, truncation, user_imports,
-    users,
+    mirrors, partitions, probes, produce, quorum, quotas, racks, rates, reassignments, records,
+    recovery, restore, salvage, scrub, sizes, stop_checks, topics, transactions, truncation,
+    user_imports, users,
 };
 
 /// The largest body of an admin request.
@@ -222,6 +222,10 @@ paths! {
     post "/brokers/{id}/decommission" balancer::decommission, Cluster(Alter),
         Changes(objects::broker);
     delete "/brokers/{id}/decommission" balancer::cancel, Cluster(Alter), Changes(objects::broker);
+    get "/racks" racks::list, Cluster(Describe);
+    get "/racks/{rack}/stop-check" stop_checks::of_rack, Cluster(Describe);
+    post "/racks/{rack}/give-up" racks::give_up, Cluster(Alter), ChangesOrDryRun(objects::rack);
+    post "/racks/{rack}/confirm" racks::confirm, Cluster(Alter), Changes(objects::rack);
     get "/balancer" balancer::get, Cluster(Describe);
     get "/clients" clients::list, Cluster(Describe);
     get "/topics" topics::list, Filtered("DESCRIBE on the topic");

@@ -12,6 +12,7 @@ mod failover;
 mod groups;
 mod large_decisions;
 mod quorum;
+mod racks;
 mod reassignments;
 mod rpc;
 mod salvage;

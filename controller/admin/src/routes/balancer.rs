@@ -213,6 +213,7 @@ impl View {
             BalancerGoal::Rack => "rack",
             BalancerGoal::Replicas => "replicas",
             BalancerGoal::Leaders => "leaders",
+            BalancerGoal::PreferredRacks => "preferred_racks",
         };
         Some(BalancerMove {
             topic: topic.name.clone(),

@@ -111,8 +111,13 @@ async fn set_draining(admin: &Admin, id: i32, draining: bool) -> Result<Json<Bro
     if !outcome.is_ok() {
         return Err(ApiError::outcome(&outcome));
     }
+    after_change(admin, BrokerId(id))
+}
+
+/// Returns the response to a request that has just changed the broker `id`.
+pub(super) fn after_change(admin: &Admin, id: BrokerId) -> Result<Json<Broker>, ApiError> {
     let image = admin.quorum.image();
-    let broker = image.broker(BrokerId(id)).ok_or_else(|| {
+    let broker = image.broker(id).ok_or_else(|| {
         ApiError::kafka(
             ErrorCode::BrokerIdNotRegistered,
             format!("broker {id} has been unregistered meanwhile"),
@@ -161,6 +166,7 @@ fn view(
         broker_epoch: broker.epoch.0,
         incarnation_id: broker.incarnation_id.to_string(),
         rack: broker.rack.clone(),
+        former_rack: broker.former_rack.clone(),
         listeners: broker
             .listeners
             .iter()

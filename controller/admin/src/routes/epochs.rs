@@ -217,6 +217,8 @@ mod tests {
             adding_replicas: Vec::new(),
             removing_replicas: Vec::new(),
             original_replicas: Vec::new(),
+            waived_rack: None,
+            spread_reduced: false,
         }
     }
 

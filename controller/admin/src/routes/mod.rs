@@ -27,6 +27,7 @@ pub(super) mod probes;
 pub(super) mod produce;
 pub(super) mod quorum;
 pub(super) mod quotas;
+pub(super) mod racks;
 pub(super) mod rates;
 pub(super) mod reassignments;
 pub(super) mod records;

@@ -110,6 +110,7 @@ fn view(
             Some(_) => None,
             None => manual_unclean_candidate(image, partition).map(|heir| heir.0),
         },
+        waived_rack: partition.waived_rack.clone(),
         log_start_offset: report.and_then(|report| report.log_start_offset),
         high_watermark: report.and_then(|report| report.high_watermark),
         last_stable_offset: report.and_then(|report| report.last_stable_offset),

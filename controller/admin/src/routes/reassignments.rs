@@ -108,7 +108,8 @@ pub(crate) async fn run(
     let command = Reassign {
         partitions: wanted.iter().map(to_command).collect(),
         allow_replication_factor_change: request.allow_replication_factor_change
-            || request.replication_factor.is_some(),
+            || request.replication_factor.is_some()
+            || request.replicas_per_rack.is_some(),
         all_or_nothing: true,
         throttle: request.throttle,
         validate_only: request.dry_run,
@@ -194,6 +195,23 @@ fn wanted(
             "cannot be combined with partitions or brokers",
         );
     }
+    if request.replicas_per_rack.is_some()
+        && (request.partitions.is_some()
+            || request.brokers.is_some()
+            || request.replication_factor.is_some())
+    {
+        return refuse(
+            "/replicas_per_rack",
+            "cannot be combined with partitions, brokers or replication_factor",
+        );
+    }
+    match (request.max_partitions, &request.partitions) {
+        (Some(0), _) => return refuse("/max_partitions", "must be at least 1"),
+        (Some(_), Some(_)) => {
+            return refuse("/max_partitions", "cannot be combined with partitions");
+        }
+        _ => {}
+    }
     match (&request.partitions, &request.topics, &request.brokers) {
         (Some(partitions), None, None) if !partitions.is_empty() => Ok((partitions.clone(), true)),
         (Some(_), None, None) => refuse("/partitions", "names no partition"),
@@ -205,13 +223,20 @@ fn wanted(
             if topics.is_empty() {
                 return refuse("/topics", "names no topic");
             }
-            let planned = match (brokers, request.replication_factor) {
-                (Some(brokers), _) => {
+            let planned = match (
+                brokers,
+                request.replication_factor,
+                request.replicas_per_rack,
+            ) {
+                (Some(brokers), ..) => {
                     let brokers: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
                     reassignment::plan(image, topics, &brokers)
                 }
-                (None, Some(factor)) => reassignment::plan_more_replicas(image, topics, factor),
-                (None, None) => return refuse("/brokers", "the brokers to plan for are missing"),
+                (None, Some(factor), _) => reassignment::plan_more_replicas(image, topics, factor),
+                (None, None, Some(count)) => reassignment::plan_per_rack(image, topics, count),
+                (None, None, None) => {
+                    return refuse("/brokers", "the brokers to plan for are missing");
+                }
             };
             let planned = planned.map_err(|refusal| {
                 let refused = ApiError::kafka(refusal.code, &refusal.message);
@@ -226,7 +251,8 @@ fn wanted(
             let moves = |one: &reassignment::Planned| {
                 one.now != one.replicas || is_moving(image, &one.topic, one.partition)
             };
-            let changed = planned.into_iter().filter(moves);
+            let most = request.max_partitions.unwrap_or(usize::MAX);
+            let changed = planned.into_iter().filter(moves).take(most);
             let partitions = changed.map(|one| PartitionAssignment {
                 topic: one.topic,
                 partition: one.partition,

@@ -21,6 +21,7 @@ mod mirrors;
 mod periodic;
 mod pipeline;
 mod presence;
+mod racks;
 mod reductions;
 mod remote_logs;
 mod restores;

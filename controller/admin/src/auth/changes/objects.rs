@@ -58,6 +58,16 @@ pub(crate) fn broker(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     call.push(lines, "BROKER", "id", &[]);
 }
 
+pub(crate) fn rack(call: &Exchange<'_>, lines: &mut Lines<'_>) {
+    lines.push("RACK", &text(&call.input["rack"]), call.status(), || {
+        json!({
+            "broker": call.input["broker"].as_i64(),
+            "fenced_brokers": call.output("fenced_brokers"),
+            "waived_partitions": call.output("waived_partitions"),
+        })
+    });
+}
+
 pub(crate) fn voter(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     call.push(lines, "CONTROLLER", "id", &["address"]);
 }
@@ -195,6 +205,7 @@ pub(crate) fn partitions(call: &Exchange<'_>, lines: &mut Lines<'_>) {
                 "topics",
                 "brokers",
                 "replication_factor",
+                "replicas_per_rack",
                 "throttle",
             ];
             lines.push("CLUSTER", CLUSTER_NAME, call.status(), || {
