@@ -26,6 +26,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "CLUSTER OPERATIONS",
         &[
             "brokers",
+            "racks",
             "quorum",
             "elect-leaders",
             "reassignments",

@@ -35,7 +35,7 @@ use crate::command_config::CommandConfig;
 use crate::commands::{
     acls, archive, balancer, bench, brokers, clients, cluster, completion, configs, consume, dev,
     doctor, dump_log, elect_leaders, events, features, groups, mirrors, produce, quorum, quotas,
-    reassignments, salvage, security, status, topics, transactions, users, whoami,
+    racks, reassignments, salvage, security, status, topics, transactions, users, whoami,
 };
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
@@ -193,6 +193,9 @@ enum Command {
     /// List, describe, drain and unregister brokers
     #[command(subcommand)]
     Brokers(brokers::Brokers),
+    /// List racks (sites), and go on without one that is lost
+    #[command(subcommand)]
+    Racks(racks::Racks),
     /// Show, add, remove and replace controllers
     #[command(subcommand)]
     Quorum(quorum::Quorum),
@@ -375,6 +378,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Clients(command) => command.run(&global).await,
         Command::Whoami => whoami::run(&global).await,
         Command::Brokers(command) => command.run(&global).await,
+        Command::Racks(command) => Box::pin(command.run(&global)).await,
         Command::Quorum(command) => Box::pin(command.run(&global)).await,
         Command::Cluster(command) => Box::pin(command.run(&global)).await,
         Command::Archive(command) => Box::pin(command.run(&global)).await,
@@ -439,6 +443,21 @@ mod tests {
             (
                 "mirrors create m --source a:1",
                 &["required", "--topics"],
+                &[],
+            ),
+            ("brokers check-stop", &["required", "ID", "--rack"], &[]),
+            (
+                "brokers check-stop 1 --rack a",
+                &["cannot be used with"],
+                &[],
+            ),
+            ("racks confirm a", &["required", "--broker"], &[]),
+            ("topics replicate", &["required", "NAMES", "--all"], &[]),
+            ("topics replicate a --all", &["cannot be used with"], &[]),
+            ("topics replicate a --per-rack 0", &["--per-rack"], &[]),
+            (
+                "topics replicate a --per-rack 2 --replication-factor 4",
+                &["cannot be used with"],
                 &[],
             ),
             ("mirrors update m", &["required", "--throttle"], &[]),
@@ -543,6 +562,15 @@ mod tests {
             "events annotate deployed --broker 2 --at 10m",
             "events --type leader_changed,isr_shrunk --broker 1 --since 10m -n 5",
             "topics epochs payments --partition 2",
+            "topics replicate --all",
+            "topics replicate --all --per-rack 2 --throttle 1000000",
+            "topics replicate payments orders --per-rack 2",
+            "racks list",
+            "racks give-up b --dry-run",
+            "racks give-up b --yes -o json",
+            "racks confirm b --broker 3",
+            "brokers check-stop 1",
+            "brokers check-stop --rack a --role broker",
             "brokers drain 1",
             "brokers undrain 1",
             "brokers unregister 4 --yes",

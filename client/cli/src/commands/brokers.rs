@@ -30,7 +30,7 @@ pub(crate) enum Brokers {
         /// The broker id
         id: i32,
     },
-    /// Say whether a node may stop now; the exit code is 2 if not
+    /// Say whether a node or a rack may stop now; the exit code is 2 if not
     CheckStop(CheckStop),
     /// Move leadership off a broker until it is undrained, even across restarts
     Drain {
@@ -155,7 +155,7 @@ pub(crate) fn show(brokers: &[Broker], disks: Option<&[BrokerDisk]>) -> Result<(
                 broker.id.to_string(),
                 state(broker),
                 or_dash(client.map(|listener| format!("{}:{}", listener.host, listener.port))),
-                or_dash(broker.rack.as_ref()),
+                rack(broker),
                 broker.leaders.to_string(),
                 broker.replicas.to_string(),
                 broker.in_sync.to_string(),
@@ -165,6 +165,14 @@ pub(crate) fn show(brokers: &[Broker], disks: Option<&[BrokerDisk]>) -> Result<(
             row
         }),
     )
+}
+
+fn rack(broker: &Broker) -> String {
+    let rack = or_dash(broker.rack.as_ref());
+    match &broker.former_rack {
+        Some(former) => format!("{rack} (unconfirmed, was {former})"),
+        None => rack,
+    }
 }
 
 /// Formats a broker's state, such as `active` or `fenced`. If the broker's heartbeat is overdue,
@@ -188,7 +196,7 @@ fn describe(broker: &Broker, disks: &[BrokerDisk]) -> Result<(), Failure> {
     print_line(&format!("  epoch        {}", broker.broker_epoch))?;
     print_line(&format!("  incarnation  {}", broker.incarnation_id))?;
     print_line(&format!("  version      {}", broker.version))?;
-    print_line(&format!("  rack         {}", or_dash(broker.rack.as_ref())))?;
+    print_line(&format!("  rack         {}", rack(broker)))?;
     print_line(&format!("  http         {}", broker.http))?;
     for listener in &broker.listeners {
         print_line(&format!(

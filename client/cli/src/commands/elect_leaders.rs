@@ -242,6 +242,7 @@ mod tests {
             elr: vec![2],
             last_known_elr: Vec::new(),
             unfilled: Vec::new(),
+            waived_rack: None,
             unclean_heir: states
                 .iter()
                 .find(|(_, state, _)| *state != ReplicaState::Offline)

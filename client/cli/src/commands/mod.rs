@@ -21,6 +21,7 @@ pub(crate) mod mirrors;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
+pub(crate) mod racks;
 pub(crate) mod reassignments;
 pub(crate) mod salvage;
 pub(crate) mod security;

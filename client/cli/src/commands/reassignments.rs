@@ -137,6 +137,8 @@ impl Run {
             topics: planned.then_some(self.topics),
             brokers: planned.then_some(self.brokers),
             replication_factor: None,
+            replicas_per_rack: None,
+            max_partitions: None,
             throttle,
             allow_replication_factor_change: self.allow_replication_factor_change,
             dry_run: self.dry_run,

@@ -1,8 +1,10 @@
 //! `kuorum status`: shows the cluster's health and suggested fixes. Exits with code 4 if the
 //! cluster is unhealthy.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use kuorum_admin_api::{Broker, Health, Page, Quorum};
+use kuorum_admin_api::{Broker, BrokerState, Health, Page, Quorum};
 use serde_json::json;
 
 use super::brokers;
@@ -86,13 +88,33 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
             .chain(&quorum.learners)
             .map(super::quorum::row),
     )?;
-    match brokers {
-        Some(brokers) => {
-            print_line("")?;
-            brokers::show(brokers, None)
-        }
-        None => Ok(()),
+    for (heading, brokers) in brokers.map(by_rack).unwrap_or_default() {
+        print_line("")?;
+        heading.as_deref().map_or(Ok(()), print_line)?;
+        brokers::show(&brokers, None)?;
     }
+    Ok(())
+}
+
+/// Groups the brokers by rack, each group with a heading. If no broker has a rack, there is one
+/// group without a heading.
+fn by_rack(brokers: &[Broker]) -> Vec<(Option<String>, Vec<Broker>)> {
+    if brokers.iter().all(|broker| broker.rack.is_none()) {
+        return vec![(None, brokers.to_vec())];
+    }
+    let mut racks: BTreeMap<_, Vec<Broker>> = BTreeMap::new();
+    for broker in brokers {
+        // This key sorts the brokers without a rack last.
+        let key = (broker.rack.is_none(), broker.rack.as_deref());
+        racks.entry(key).or_default().push(broker.clone());
+    }
+    let groups = racks.into_iter().map(|((_, rack), brokers)| {
+        let is_up = |it: &&Broker| it.state != BrokerState::Fenced && it.silent_ms.is_none();
+        let (up, all) = (brokers.iter().filter(is_up).count(), brokers.len());
+        let name = rack.map_or_else(|| "no rack".to_owned(), |rack| format!("rack {rack}"));
+        (Some(format!("{name}: {up} of {all} up")), brokers)
+    });
+    groups.collect()
 }
 
 /// Prints the problems and notes of the health report, separated by empty lines. If one problem is
@@ -136,5 +158,35 @@ mod tests {
         let shown = ["a".to_owned(), "b".to_owned()];
         assert_eq!(sample(&shown, 2), "a, b");
         assert_eq!(sample(&shown, 5), "a, b and 3 more");
+    }
+
+    #[test]
+    fn brokers_are_grouped_only_if_one_has_a_rack() {
+        let broker = |(id, rack): (i32, Option<&str>)| -> Broker {
+            let state = if id == 4 { "fenced" } else { "active" };
+            let broker = json!({
+                "id": id, "state": state, "broker_epoch": 1, "incarnation_id": "", "rack": rack, "listeners": [], "http": "",
+                "directories": [], "version": "", "leaders": 0, "replicas": 0, "in_sync": 0,
+            });
+            serde_json::from_value(broker).expect("a broker")
+        };
+        for (racks, expected) in [
+            ([None; 4], &[" [1, 2, 3, 4]"][..]),
+            (
+                [None, Some("b"), Some("a"), Some("b")],
+                &[
+                    "rack a: 1 of 1 up [3]",
+                    "rack b: 1 of 2 up [2, 4]",
+                    "no rack: 1 of 1 up [1]",
+                ],
+            ),
+        ] {
+            let groups = by_rack(&Vec::from_iter((1..).zip(racks).map(broker)));
+            let shown = groups.into_iter().map(|(heading, brokers)| {
+                let ids = Vec::from_iter(brokers.iter().map(|broker| broker.id));
+                format!("{} {ids:?}", heading.unwrap_or_default())
+            });
+            assert_eq!(Vec::from_iter(shown), expected);
+        }
     }
 }

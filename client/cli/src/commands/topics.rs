@@ -10,11 +10,12 @@ mod verify;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use kuorum_admin_api::durability::{ACKS_DURABILITY, survives};
+use kuorum_admin_api::durability::{ACKS_DURABILITY, survives_in_racks};
 use kuorum_admin_api::{
     AddPartitions, AddPartitionsReport, ConfigEntry, ConfigSource, CreateTopic, Epoch, EpochPage,
     Partition, PartitionPage, Quorum, Topic,
 };
+use kuorum_metadata::image::MIN_INSYNC_RACKS;
 use reqwest::Method;
 use serde_json::json;
 
@@ -49,7 +50,7 @@ enum Action {
     Describe(Describe),
     /// Show a partition's leader epochs: leader, offsets, start time and cause
     Epochs(Epochs),
-    /// Add replicas to topics. With three or more, also raise min.insync.replicas to 2
+    /// Add replicas to topics, or spread them over the racks. With three or more, also raise min.insync.replicas to 2
     Replicate(replicate::Replicate),
     /// Delete topics with all their records
     Delete(Delete),
@@ -369,7 +370,7 @@ impl Describe {
             &configs,
             topic.most_replicas.unwrap_or(topic.replication_factor),
         );
-        warn_of_refusals(&configs, &partitions);
+        warn_of_refusals(&topic, &configs, &partitions);
         if unreachable.is_empty() {
             return Ok(());
         }
@@ -452,7 +453,25 @@ fn notes_of_settings(set: &BTreeMap<String, String>, replicas: Option<usize>) ->
     {
         notes.extend(capped(min_isr, replicas));
     }
+    let min_racks = set.get(MIN_INSYNC_RACKS);
+    if let Some(min_racks) = min_racks.and_then(|value| value.trim().parse::<usize>().ok())
+        && let Some(replicas) = replicas
+    {
+        notes.extend(without_spare_replica(min_racks, replicas));
+    }
     notes
+}
+
+/// Returns a note if `min.insync.racks` needs all of a topic's replicas, or is capped at their number.
+fn without_spare_replica(min_racks: usize, replicas: usize) -> Option<String> {
+    (min_racks > 1 && min_racks >= replicas).then(|| match replicas {
+        1 => format!(
+            "{MIN_INSYNC_RACKS}={min_racks} on 1 replica means 1: the records are in one rack only"
+        ),
+        _ => format!(
+            "{MIN_INSYNC_RACKS}={min_racks} on {replicas} replicas needs all of them: acks=all is refused as soon as one of them is out of sync"
+        ),
+    })
 }
 
 /// Returns a note if `min.insync.replicas` exceeds the replication factor.
@@ -530,6 +549,9 @@ fn remarks(partition: &Partition, unreachable: &[i32]) -> Vec<String> {
     if !partition.removing_replicas.is_empty() {
         remarks.push(format!("removing {}", list(&partition.removing_replicas)));
     }
+    if let Some(rack) = &partition.waived_rack {
+        remarks.push(format!("rack {rack} is given up"));
+    }
     if partition.stale {
         remarks.push(match partition.known_ms_ago {
             Some(ms) => format!("as last known {} ago", time::span(ms)),
@@ -603,7 +625,13 @@ fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
 fn surviving(configs: &[ConfigEntry], replicas: usize) -> Option<String> {
     let unclean = value(configs, "unclean.leader.election.enable") == Some("true");
     let min_isr = min_isr(configs).min(replicas);
-    survives(value(configs, ACKS_DURABILITY)?, min_isr, unclean)
+    let min_racks = min_racks(configs).min(replicas);
+    survives_in_racks(
+        value(configs, ACKS_DURABILITY)?,
+        min_isr,
+        min_racks,
+        unclean,
+    )
 }
 
 pub(crate) fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
@@ -612,14 +640,26 @@ pub(crate) fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a st
 }
 
 fn min_isr(configs: &[ConfigEntry]) -> usize {
-    value(configs, "min.insync.replicas")
+    minimum(configs, "min.insync.replicas")
+}
+
+fn min_racks(configs: &[ConfigEntry]) -> usize {
+    minimum(configs, MIN_INSYNC_RACKS)
+}
+
+fn minimum(configs: &[ConfigEntry], name: &str) -> usize {
+    value(configs, name)
         .and_then(|value| value.parse().ok())
         .unwrap_or(1)
 }
 
-/// Warns about partitions that have a leader but are below `min.insync.replicas`.
-fn warn_of_refusals(configs: &[ConfigEntry], partitions: &[Partition]) {
+/// Warns about partitions that have a leader but are below `min.insync.replicas` or
+/// `min.insync.racks`.
+fn warn_of_refusals(topic: &Topic, configs: &[ConfigEntry], partitions: &[Partition]) {
     let wanted = min_isr(configs);
+    // Only the controllers know the replicas' racks, so this starts from their count. That count
+    // covers both settings, and includes the partitions without a leader.
+    let mut in_too_few_racks = topic.under_min_isr.saturating_sub(topic.leaderless);
     for partition in partitions {
         let min_isr = wanted.min(partition.replicas.len());
         if partition.leader.is_some() && partition.isr.len() < min_isr {
@@ -628,7 +668,15 @@ fn warn_of_refusals(configs: &[ConfigEntry], partitions: &[Partition]) {
                 partition.partition,
                 partition.isr.len()
             ));
+            in_too_few_racks = in_too_few_racks.saturating_sub(1);
         }
+    }
+    if let (min_racks @ 2.., 1..) = (min_racks(configs), in_too_few_racks) {
+        note(&format!(
+            "note: acks=all is refused (NOT_ENOUGH_REPLICAS) in {} whose in-sync replicas are in too few racks for \
+             {MIN_INSYNC_RACKS}={min_racks}; `kuorum status` says why",
+            partitions_of(in_too_few_racks)
+        ));
     }
 }
 
@@ -638,11 +686,20 @@ fn warn(configs: &[ConfigEntry], replicas: usize) {
     if let Some(text) = capped(wanted, replicas) {
         note(&format!("note: {text}"));
     }
-    let min_isr = wanted.min(replicas);
-    if value(configs, "unclean.leader.election.enable") == Some("true") && min_isr > 1 {
+    if let Some(text) = without_spare_replica(min_racks(configs), replicas) {
+        note(&format!("note: {text}"));
+    }
+    let needed = match (wanted.min(replicas), min_racks(configs).min(replicas)) {
+        (min_isr, racks @ 2..) => format!(
+            "{} replicas in sync, in {racks} racks (min.insync.replicas, {MIN_INSYNC_RACKS})",
+            min_isr.max(racks)
+        ),
+        (min_isr @ 2.., _) => format!("{min_isr} replicas in sync (min.insync.replicas)"),
+        _ => return,
+    };
+    if value(configs, "unclean.leader.election.enable") == Some("true") {
         note(&format!(
-            "note: an unclean election may give this topic a leader, but writes with acks=all still wait for \
-             {min_isr} replicas in sync (min.insync.replicas)"
+            "note: an unclean election may give this topic a leader, but writes with acks=all still wait for {needed}"
         ));
     }
 }
@@ -778,6 +835,10 @@ mod tests {
             ),
             ("min.insync.replicas", "3", Some(3), None),
             ("min.insync.replicas", "5", None, None),
+            ("min.insync.racks", "1", Some(1), None),
+            ("min.insync.racks", "2", Some(1), Some("in one rack only")),
+            ("min.insync.racks", "2", Some(2), Some("needs all of them")),
+            ("min.insync.racks", "2", Some(4), None),
         ] {
             let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
             let notes = notes_of_settings(&set, replicas);

@@ -1,20 +1,27 @@
-//! `kuorum brokers check-stop`: says whether a node may stop now.
+//! `kuorum brokers check-stop`: says whether a node, or a whole rack, may stop now.
 
-use clap::{Args, ValueEnum};
-use kuorum_admin_api::{HealthReason, NodeRole, StopCheck};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, ValueEnum};
+use kuorum_admin_api::{HealthReason, NodeRole, RackStopCheck, StopCheck};
+use serde::Serialize;
 
 use crate::Global;
-use crate::admin::Admin;
+use crate::admin::{Admin, percent_encoded};
+use crate::commands::racks::note_voters_without_rack;
 use crate::failure::Failure;
-use crate::output::{Output, fail_on_closed_pipe, json, print_line};
+use crate::output::{Output, fail_on_closed_pipe, json, print_line, visible};
 
 /// The maximum number of partitions listed in a message. The `-o json` output lists more.
 const NAMED: usize = 20;
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("what").required(true).args(["id", "rack"])))]
 pub(crate) struct CheckStop {
     /// The id of the broker or controller
-    id: i32,
+    id: Option<i32>,
+    /// Instead of one node, check all brokers and controllers of this rack together
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    rack: Option<String>,
     #[command(flatten)]
     scope: Scope,
 }
@@ -53,19 +60,38 @@ impl Scope {
 
 impl CheckStop {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let check = self.scope.check(global, self.id).await?;
-        if !check.safe {
-            fail_on_closed_pipe();
+        if let Some(id) = self.id {
+            let check = self.scope.check(global, id).await?;
+            return answer(global.output, &check, &name(&check), &check.obstacles);
         }
-        match global.output {
-            Output::Json => json(&check)?,
-            Output::Table if check.safe => print_line(&format!("{} may stop now", name(&check)))?,
-            Output::Table => {}
-        }
-        match check.safe {
-            true => Ok(()),
-            false => Err(Failure::refused(refusal(&check, &check.obstacles))),
-        }
+        let rack = percent_encoded(&self.rack.unwrap_or_default());
+        let path = format!("/racks/{rack}/stop-check{}", self.scope.query());
+        let check: RackStopCheck = Admin::new(global)?.get(&path).await?;
+        note_voters_without_rack(&check.voters_without_rack);
+        let name = format!("rack {}", visible(&check.rack));
+        answer(global.output, &check, &name, &check.obstacles)
+    }
+}
+
+/// Prints the result of a `check` of the node or rack `name`, and fails if there are `obstacles`.
+fn answer(
+    output: Output,
+    check: &impl Serialize,
+    name: &str,
+    obstacles: &[HealthReason],
+) -> Result<(), Failure> {
+    let is_safe = obstacles.is_empty();
+    if !is_safe {
+        fail_on_closed_pipe();
+    }
+    match output {
+        Output::Json => json(check)?,
+        Output::Table if is_safe => print_line(&format!("{name} may stop now"))?,
+        Output::Table => {}
+    }
+    match is_safe {
+        true => Ok(()),
+        false => Err(Failure::refused(refusal(name, obstacles))),
     }
 }
 
@@ -82,9 +108,9 @@ pub(crate) fn name(check: &StopCheck) -> String {
     format!("{} {}", role(check), check.id)
 }
 
-/// Says why a node may not stop.
-pub(crate) fn refusal(check: &StopCheck, obstacles: &[HealthReason]) -> String {
-    let mut lines = vec![format!("{} may not stop now", name(check))];
+/// Says why the node or rack `name` may not stop.
+pub(crate) fn refusal(name: &str, obstacles: &[HealthReason]) -> String {
+    let mut lines = vec![format!("{name} may not stop now")];
     for obstacle in obstacles {
         lines.push(format!("{}: {}", obstacle.code, obstacle.cause));
         let named = &obstacle.sample[..obstacle.sample.len().min(NAMED)];

@@ -60,7 +60,7 @@ impl Roll {
             if !lasting.is_empty() {
                 return Err(Failure::refused(format!(
                     "{}\nNothing was restarted. --allow-outage accepts this outage.",
-                    refusal(node, &lasting)
+                    refusal(&name(node), &lasting)
                 )));
             }
         }
@@ -111,7 +111,7 @@ impl Roll {
     async fn restart(&self, global: &Global, id: i32) -> Result<(), Failure> {
         let not_safe = |node: &StopCheck| {
             let obstacles = self.obstacles(node);
-            (!obstacles.is_empty()).then(|| refusal(node, &obstacles))
+            (!obstacles.is_empty()).then(|| refusal(&name(node), &obstacles))
         };
         let before = self.wait_while(global, id, not_safe).await?;
         note(&format!("restarting {}", name(&before)));
