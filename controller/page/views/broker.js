@@ -145,7 +145,7 @@ export default function broker(id) {
         ['Replicas in sync', number(data.in_sync), `of ${number(data.replicas)}`],
         ['Disk free', ...freeSpace(sizes.data, data.id)],
         scrubTile(scrub.isStale ? undefined : scrub.data),
-        ['Rack', data.rack ?? UNKNOWN],
+        ['Rack', data.rack ?? UNKNOWN, data.former_rack ? `unconfirmed, was ${data.former_rack}` : undefined],
         ['Version', data.version],
       ]),
       clientsCard(clients, data.id),

@@ -1,13 +1,38 @@
-// `#/brokers`: all nodes, and why some of them must not be stopped now.
+// `#/brokers`: all nodes and racks, and why some of them must not be stopped now.
 
 import { get } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, number } from '../lib/format.js'
+import { UNKNOWN, bytes, counted, number } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { largest, meter } from '../parts/cells.js'
 import { reasonList } from '../parts/health.js'
 import { freeSpace, watchNodes } from '../parts/nodes.js'
-import { card, heading } from '../parts/panel.js'
+import { badge, card, heading } from '../parts/panel.js'
+import { table } from '../parts/table.js'
+
+/** @param {Api.Rack} rack */
+function rackState({ brokers, active_brokers, given_up, waived_partitions }) {
+  if (given_up)
+    return [
+      badge('bad', 'Given up'),
+      ` Records are acknowledged without it in ${counted(waived_partitions, 'partition')}.`,
+    ]
+  if (active_brokers.length === brokers.length) return badge('good', 'Up')
+  return active_brokers.length ? badge('warn', 'Partly up') : badge('bad', 'Down')
+}
+
+/** @param {Api.Rack[]} racks */
+const racksCard = racks =>
+  racks.length > 0 &&
+  card(
+    'Racks',
+    table('Racks', racks, [
+      { name: 'Rack', cell: ({ name }) => name },
+      { name: 'State', kind: 'wide', cell: rackState },
+      { name: 'Brokers', cell: ({ brokers }) => brokers.join(', ') || UNKNOWN },
+      { name: 'Controllers', cell: ({ voters }) => voters.join(', ') || UNKNOWN },
+    ]),
+  )
 
 export default function brokers() {
   const nodes = watchNodes()
@@ -20,6 +45,7 @@ export default function brokers() {
     const most = largest(all, broker => broker.bytes)
     return [
       heading('Brokers', { about: 'A broker and a controller with the same id count as one node.' }),
+      racksCard(nodes.racks.data?.items ?? []),
       card(
         { title: 'Nodes', about: 'Stop one node at a time, and look again before the next.' },
         nodes.draw([
@@ -37,7 +63,6 @@ export default function brokers() {
               return [free, ' ', h('span.quiet', note)]
             },
           },
-          { name: 'Rack', cell: ({ broker }) => broker?.rack ?? UNKNOWN },
           { name: 'Version', cell: ({ broker }) => broker?.version ?? UNKNOWN },
         ]),
       ),

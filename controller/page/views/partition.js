@@ -113,6 +113,12 @@ export default function partition(topic, index) {
         h('strong', `${who} since ${since_ms ? moment(since_ms) : `epoch ${data.leader_epoch} began`}. `),
         cause && sentence(plainCause(cause)),
       ),
+      data.waived_rack &&
+        notice(
+          'warn',
+          h('strong', `Rack ${data.waived_rack} is given up. `),
+          'Until a replica there is in sync again, records are acknowledged in the remaining racks only.',
+        ),
       tiles([
         ['Leader epoch', data.leader_epoch],
         ['In sync', data.leader === null ? 0 : data.isr.length, `of ${data.replicas.length}`],
