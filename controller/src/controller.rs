@@ -540,6 +540,7 @@ fn quorum_config(config: &ControllerConfig) -> QuorumConfig {
         .iter()
         .map(|it| (None, it.to_string()));
     QuorumConfig {
+        rack: config.rack.clone(),
         heartbeat_interval: config.quorum_heartbeat_interval,
         election_timeout_min: config.quorum_election_timeout_min,
         election_timeout_max: config.quorum_election_timeout_max,

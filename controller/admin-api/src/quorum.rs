@@ -40,6 +40,9 @@ pub struct QuorumVoter {
     /// Whether the controller that served this request can reach the voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reachable: Option<bool>,
+    /// The voter's `broker.rack`. Absent if it has none, or does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
     /// The `host:port` of the voter's quorum listener.
     pub address: String,
     pub directory_id: String,

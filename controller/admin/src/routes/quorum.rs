@@ -38,6 +38,7 @@ pub(crate) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
             false => status.matched.get(id).copied().flatten(),
         };
         let is_learner = status.learners.contains_key(id);
+        let found = checked.iter().find(|it| it.id == *id);
         QuorumVoter {
             id: *id,
             role: match status.leader {
@@ -45,10 +46,8 @@ pub(crate) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
                 Some(leader) if leader == *id => QuorumRole::Leader,
                 _ => QuorumRole::Follower,
             },
-            reachable: checked
-                .iter()
-                .find(|it| it.id == *id)
-                .map(voters::Checked::responds),
+            reachable: found.map(voters::Checked::responds),
+            rack: found.and_then(voters::Checked::rack).map(str::to_owned),
             address: voter.address.clone(),
             directory_id: voter.directory_id.to_string(),
             log_end_offset: reached,

@@ -138,6 +138,8 @@ pub struct QuorumConfig {
     /// Controller addresses from the config file. They are tried when a quorum member does not
     /// answer at the address that the Raft membership has for it.
     pub addresses: Vec<Configured>,
+    /// The rack that this member reports to its peers.
+    pub rack: Option<String>,
 }
 
 impl QuorumConfig {
@@ -159,6 +161,7 @@ impl Default for QuorumConfig {
             kept_events: 20_000,
             learner_timeout: Duration::from_secs(60),
             addresses: Vec::new(),
+            rack: None,
         }
     }
 }
@@ -551,6 +554,7 @@ impl Quorum {
             applied_end: Some(self.inner.published.applied_end()),
             quorum_id: self.image().quorum_id(),
             members: members.map(|member| member.directory_id).collect(),
+            rack: self.config().rack.clone(),
         }
     }
 

@@ -103,6 +103,9 @@ pub struct ControllerInfo {
     /// releases report none.
     #[serde(default)]
     pub members: Vec<DirectoryId>,
+    /// The controller's `broker.rack`. Older releases do not report this.
+    #[serde(default)]
+    pub rack: Option<String>,
 }
 
 /// Asks a member whether it would vote for the sender now. The request changes no state.

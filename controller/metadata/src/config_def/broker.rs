@@ -29,8 +29,6 @@ settings! {
         log_dirs: Vec<PathBuf> = "log.dirs", List, Required;
         /// The `host:port` that serves `/livez`, `/readyz` and `/metrics`. Kuorum only.
         http_listener: ListenAddress = "http.listener", Text, Required;
-        /// The rack of this broker. Replicas are spread across racks.
-        rack: Option<String> = "broker.rack", Text, Null;
         /// Whether a metadata request for an unknown topic creates the topic.
         auto_create_topics_enable: bool = "auto.create.topics.enable", Boolean, "true";
         /// Whether the broker moves its leaderships to other brokers before it stops.
@@ -211,6 +209,7 @@ settings! {
             long(1), "30000";
     }
     computed(values: &mut Values) {
+        rack: Option<String> = values.get("broker.rack");
         node_id: BrokerId = BrokerId(values.get("node.id"));
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");

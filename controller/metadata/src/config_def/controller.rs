@@ -89,6 +89,7 @@ settings! {
     }
     computed(values: &mut Values) {
         node_id: u64 = values.get("node.id");
+        rack: Option<String> = values.get("broker.rack");
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");

@@ -74,6 +74,11 @@ impl ControllerConfig {
     /// Like [`Self::load`], for a config that may refer to files and environment variables.
     pub fn load_with(raw: &RawConfig, read: ReadExternal<'_>) -> Result<Self, ConfigErrors> {
         let mut values = validate(raw, CONTROLLER, read);
+        // A controller may share its file with brokers, whose `broker.rack` refers to a variable or
+        // file that only they have. Such a controller starts without a rack.
+        values.problems.retain(|problem| {
+            problem.key.as_deref() != Some("broker.rack") || raw.malformed().contains(problem)
+        });
         let config = Self::read(&mut values);
         config.check(&mut values);
         values.finish(config)

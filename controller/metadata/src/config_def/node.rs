@@ -1,6 +1,6 @@
 //! The keys that both brokers and controllers read.
 
-use super::key::Kind::List;
+use super::key::Kind::{List, Text};
 use super::key::{ConfigKey, int};
 use super::table::{choice, keys};
 use super::values::Values;
@@ -17,6 +17,9 @@ choice!(LogFormat { "text" => Text, "json" => Json });
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "node.id", int(0), Required, "The id of this broker or controller.";
+    "broker.rack", Text, Null,
+        "The rack, zone or site of this broker or controller. Replicas are spread across the brokers' racks. A \
+         controller's rack tells the health report and the stop checks whether the quorum survives the loss of a rack.";
     "controller.quorum.voters", List, Null,
         "The controllers that form the initial quorum, each as `id@host:port` with the address of its \
          `controller.listener`. Once the quorum exists, nodes use this list only to find the controllers. Either \

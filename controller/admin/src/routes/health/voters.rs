@@ -47,6 +47,12 @@ impl Checked {
         self.info()?.started_at_ms
     }
 
+    /// Returns the voter's `broker.rack`, or `None` if it has none, does not respond, or runs a
+    /// release that does not report it.
+    pub(crate) fn rack(&self) -> Option<&str> {
+        self.info()?.rack.as_deref()
+    }
+
     pub(super) fn info(&self) -> Option<&ControllerInfo> {
         match &self.probe {
             Probe::Voter(found) => Some(found),
