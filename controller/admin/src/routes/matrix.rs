@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{MatrixQuery, MatrixTopic, NameQuery, PartitionMatrix, PartitionState};
-use kuorum_metadata::PartitionImage;
 use kuorum_metadata::acl::{Operation, ResourceType};
 use kuorum_metadata::image::is_internal_topic;
+use kuorum_metadata::{MinIsr, PartitionImage};
 use kuorum_protocol::BrokerId;
 
 use crate::Admin;
@@ -45,8 +45,8 @@ pub(crate) async fn list(
             ..MatrixTopic::default()
         };
         for (&index, partition) in &topic.partitions {
-            let min_isr = row.min_insync_replicas;
-            let is = |state| is_in(state, partition, min_isr);
+            let min_isr = MinIsr::of(&image, &topic.name, partition);
+            let is = |state| is_in(state, partition, &min_isr);
             let counts = &mut matrix.counts;
             counts.total += 1;
             counts.offline += usize::from(is(PartitionState::Offline));
@@ -76,14 +76,13 @@ pub(crate) async fn list(
     Json(matrix)
 }
 
-fn is_in(state: PartitionState, partition: &PartitionImage, min_insync_replicas: usize) -> bool {
-    let (has_leader, in_sync) = (partition.leader.is_some(), partition.in_sync().len());
-    let needed = min_insync_replicas.min(partition.replication_factor());
+fn is_in(state: PartitionState, partition: &PartitionImage, min_isr: &MinIsr) -> bool {
+    let (has_leader, in_sync) = (partition.leader.is_some(), partition.in_sync());
     match state {
         PartitionState::Offline => !has_leader,
-        PartitionState::UnderMinIsr => has_leader && in_sync < needed,
-        PartitionState::AtMinIsr => has_leader && in_sync == needed,
-        PartitionState::UnderReplicated => in_sync < partition.replication_factor(),
+        PartitionState::UnderMinIsr => has_leader && !min_isr.is_met_by(in_sync),
+        PartitionState::AtMinIsr => has_leader && min_isr.is_barely_met_by(in_sync),
+        PartitionState::UnderReplicated => in_sync.len() < partition.replication_factor(),
         PartitionState::NotPreferred => {
             has_leader && partition.leader != partition.preferred_leader()
         }

@@ -9,8 +9,8 @@ use kuorum_admin_api::{
     TopicRestorePlan, TopicRestoreRequest,
 };
 use kuorum_controller_core::archive::RestoreError;
-use kuorum_metadata::MetadataImage;
 use kuorum_metadata::restore::{OffsetsRestore, TopicRestore};
+use kuorum_metadata::{MetadataImage, MinIsr};
 use kuorum_protocol::PartitionIndex;
 
 use crate::Admin;
@@ -123,7 +123,6 @@ async fn progress(
         let Some(topic) = image.topic_by_id(id) else {
             continue;
         };
-        let wanted = image.min_insync_replicas(&topic.name);
         // Partitions that were added to the topic after the restore point was taken are not part of
         // the restore.
         let count = match restore.ranges.len() {
@@ -133,7 +132,7 @@ async fn progress(
         for (index, partition) in topic.partitions.iter().take(count) {
             if image.pending_restore(id, *index).is_some()
                 || partition.leader.is_none()
-                || partition.isr.len() < wanted.min(partition.replication_factor())
+                || !MinIsr::of(image, &topic.name, partition).is_met_by(&partition.isr)
             {
                 closed.insert((id, *index));
                 let away = partition

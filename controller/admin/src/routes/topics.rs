@@ -14,7 +14,7 @@ use kuorum_metadata::command::{
 };
 use kuorum_metadata::config_def::{Durability, nearest};
 use kuorum_metadata::image::is_internal_topic;
-use kuorum_metadata::{MetadataImage, TopicImage};
+use kuorum_metadata::{MetadataImage, MinIsr, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 
 use crate::Admin;
@@ -60,9 +60,12 @@ pub(crate) async fn get(
         Durability::Flushed => FLUSHED,
         Durability::PageCache => PAGE_CACHE,
     };
-    let min_isr = image
-        .min_insync_replicas(&name)
-        .min(found.fewest_replicas.unwrap_or(found.replication_factor));
+    // Every rack that must be in sync has a copy of an acknowledged record, unless it is given up.
+    let copies = topic.partitions.values().map(|partition| {
+        let MinIsr { replicas, racks } = MinIsr::of(&image, &name, partition);
+        replicas.max(racks.required.saturating_sub(racks.waived.iter().count()))
+    });
+    let min_isr = copies.min().unwrap_or(0);
     found.survives = survives(durability, min_isr, image.unclean_election_allowed(&name));
     Ok(Json(found))
 }
@@ -292,7 +295,6 @@ pub(crate) fn chosen_partitions(
 }
 
 fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
-    let min_isr = image.min_insync_replicas(&topic.name);
     let count = |wanted: &dyn Fn(&kuorum_metadata::PartitionImage) -> bool| {
         topic
             .partitions
@@ -325,7 +327,7 @@ fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
             partition.in_sync().len() < partition.replication_factor()
         }),
         under_min_isr: count(&|partition| {
-            partition.in_sync().len() < min_isr.min(partition.replication_factor())
+            !MinIsr::of(image, &topic.name, partition).is_met_by(partition.in_sync())
         }),
         reassigning: count(&|partition| partition.is_reassigning()),
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{Failover, IncidentQuery, Page, PageQuery, UncleanElection, moment};
-use kuorum_metadata::MetadataImage;
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
+use kuorum_metadata::{MetadataImage, MinIsr};
 use kuorum_protocol::{PartitionIndex, TopicId};
 use kuorum_rules::events::Event;
 
@@ -48,10 +48,8 @@ fn is_blocked(image: &MetadataImage, topic_id: TopicId, index: PartitionIndex) -
         .topic_by_id(topic_id)
         .zip(image.partition(topic_id, index));
     found.is_some_and(|(topic, partition)| {
-        let needed = image
-            .min_insync_replicas(&topic.name)
-            .min(partition.replication_factor());
-        partition.leader.is_none() || partition.isr.len() < needed
+        let min_isr = MinIsr::of(image, &topic.name, partition);
+        partition.leader.is_none() || !min_isr.is_met_by(&partition.isr)
     })
 }
 
