@@ -151,7 +151,7 @@ tests:
           - exp_labels: {severity: critical, job: kuorum}
             exp_annotations:
               summary: 3 partitions refuse writes with acks=all.
-              description: Too few replicas are in sync. Start the missing brokers.
+              description: Too few replicas or racks are in sync. `kuorum status` names the missing brokers, and the remedy.
               runbook: docs/health.md#under_min_isr_partitions
 
   - interval: 1m

@@ -73,7 +73,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions refuse writes with acks=all."
-          description: Too few replicas are in sync. Start the missing brokers.
+          description: Too few replicas or racks are in sync. `kuorum status` names the missing brokers, and the remedy.
           runbook: docs/health.md#under_min_isr_partitions
 
       - alert: KuorumUnderReplicated

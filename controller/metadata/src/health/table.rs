@@ -296,11 +296,46 @@ codes! {
         alert: Some("KuorumOfflinePartitions"),
         causes: REPLICA_FAULTS,
     }
+    BrokerRackUnconfirmed = "BROKER_RACK_UNCONFIRMED", Warning, Cluster {
+        meaning: "these brokers have returned with another broker.rack, or with none, so they count for no rack in \
+            min.insync.racks",
+        remedy: "if the change is a mistake, set broker.rack to the former rack and restart the broker. If the broker \
+            has moved, confirm its new rack with `kuorum racks confirm RACK --broker ID`",
+        details: "Without this check, a typing error could make two brokers in one site count as two racks. See \
+            [sites](sites.md).",
+    }
+    TopicsTooFewRacks = "TOPICS_TOO_FEW_RACKS", Critical, Cluster {
+        meaning: "these topics have partitions whose replicas are in fewer racks than min.insync.racks: acks=all is \
+            refused and nothing new becomes readable, even with every replica in sync",
+        remedy: "give every broker a broker.rack, and put replicas in every rack with `kuorum topics replicate TOPIC \
+            --per-rack 2` (1 is enough with three racks). Otherwise lower min.insync.racks",
+        details: "A broker without a rack, or with an unconfirmed one, counts for no rack. See [sites](sites.md).",
+        causes: &[BrokerRackUnconfirmed],
+    }
+    RackUnavailable = "RACK_UNAVAILABLE", Critical, Cluster {
+        meaning: "partitions wait for a rack that is gone, cut off or catching up. Their in-sync replicas are in \
+            fewer racks than min.insync.racks: acks=all is refused and nothing new becomes readable",
+        remedy: "start or reconnect the rack's brokers; writes then resume, and nothing is lost. To go on without the \
+            rack, with new records in fewer racks, run `kuorum racks give-up RACK`",
+        details: "`kuorum status` names the rack, and shows the command if it would help. If two running sites have \
+            lost each other, you must choose which one to give up. See [sites](sites.md).",
+        alert: Some("KuorumUnderMinIsr"),
+        causes: REPLICA_FAULTS,
+    }
+    RackGivenUp = "RACK_GIVEN_UP", Warning, Cluster {
+        meaning: "an operator has given up a rack, and these partitions may acknowledge records without it. The loss \
+            of another rack can lose those records",
+        remedy: "start or replace the rack's brokers. Each partition needs the rack again as soon as a replica there \
+            is in sync. If the rack will not return, move the replicas to another rack, or lower min.insync.racks",
+        details: "See [sites](sites.md).",
+    }
     UnderMinIsrPartitions = "UNDER_MIN_ISR_PARTITIONS", Critical, Cluster {
         meaning: "fewer replicas are in sync than min.insync.replicas: acks=all is refused and nothing new becomes \
             readable",
         remedy: "start the brokers that are down, and wait until they have caught up",
-        details: "Producers get `NOT_ENOUGH_REPLICAS`, and the refused records were not written.",
+        details: "Producers get `NOT_ENOUGH_REPLICAS`, and the refused records were not written. A \
+            partition whose in-sync replicas are in too few racks is reported as \
+            [`RACK_UNAVAILABLE`](#rack_unavailable) or [`TOPICS_TOO_FEW_RACKS`](#topics_too_few_racks) instead.",
         alert: Some("KuorumUnderMinIsr"),
         causes: REPLICA_FAULTS,
     }
@@ -419,8 +454,8 @@ codes! {
         details: "The cluster can write a restore point only while the object store works. The internal topics, and \
             all topics that transactions use, must also have leaders.",
         alert: Some("KuorumArchiveBehind"),
-        causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, ArchiveUnavailable,
-            ArchiveNotShared, ArchiveReplaced, ArchiveAhead],
+        causes: &[BrokersNotInspected, LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable,
+            UnderMinIsrPartitions, ArchiveUnavailable, ArchiveNotShared, ArchiveReplaced, ArchiveAhead],
     }
     MirrorSourceUnreachable = "MIRROR_SOURCE_UNREACHABLE", Warning, Cluster {
         meaning: "the source clusters of these mirrors are unreachable, or refuse the login or a request",
@@ -466,7 +501,8 @@ codes! {
         remedy: "`kuorum mirrors status NAME` shows the lag. Check the source, the network and the throttle",
         details: "The source's quotas can slow a mirror down too.",
         alert: Some("KuorumMirrorBehind"),
-        causes: &[BrokersNotInspected, LeaderlessPartitions, UnderMinIsrPartitions, MirrorSourceUnreachable],
+        causes: &[BrokersNotInspected, LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable,
+            UnderMinIsrPartitions, MirrorSourceUnreachable],
     }
     MirrorKeepsLess = "MIRROR_KEEPS_LESS", Warning, Cluster {
         meaning: "these mirrors delete records that their source keeps, so a failover would lose them",
@@ -501,7 +537,7 @@ codes! {
         meaning: "these partitions were promoted or failed over, and do not accept producers yet",
         remedy: "the partitions accept producers once they have a leader and enough replicas in sync: start the \
             missing brokers",
-        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+        causes: &[LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable, UnderMinIsrPartitions],
     }
     ShareDeliveryFailing = "SHARE_DELIVERY_FAILING", Warning, Cluster {
         meaning: "the members of a share group get no records from a partition",
@@ -509,8 +545,8 @@ codes! {
         details: "There are three possible causes: the partition's records cannot be read, the group's state cannot be \
             stored, or `share.memory.max.bytes` is used up and must be raised.",
         alert: Some("KuorumShareDeliveryFailing"),
-        causes: &[DamagedLogs, LeaderlessPartitions, UnderMinIsrPartitions, TooFewBrokersForShareGroups,
-            ArchiveUnavailable],
+        causes: &[DamagedLogs, LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable, UnderMinIsrPartitions,
+            TooFewBrokersForShareGroups, ArchiveUnavailable],
     }
     ShareGroupsUnknown = "SHARE_GROUPS_UNKNOWN", Warning, Cluster {
         meaning: "a coordinator or a partition's leader did not report in time, so share groups may have problems \
@@ -526,7 +562,7 @@ codes! {
         details: "A *dead letter* reports a failed record that the group will not deliver again. See [dead \
             letters](queues.md#dead-letters).",
         alert: Some("KuorumDeadLettersFailing"),
-        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+        causes: &[LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable, UnderMinIsrPartitions],
     }
     ShareKeysBlocked = "SHARE_KEYS_BLOCKED", Warning, Application {
         meaning: "a record of an ordered share group was rejected or reached the delivery limit, so the later \
@@ -632,6 +668,13 @@ codes! {
         remedy: "remove those lines and restart the brokers, or confirm each value with `kuorum configs`",
         details: "See [defaults in files](operations.md#defaults-in-files).",
     }
+    RackSettingsNeedUpgrade = "RACK_SETTINGS_NEED_UPGRADE", Notice, Cluster {
+        meaning: "config files have rack settings that have no effect below kuorum.version 6, so records may be \
+            acknowledged in one rack",
+        remedy: "when all controllers and brokers run this version, finish the upgrade with `kuorum features upgrade`",
+        details: "The settings are `min.insync.racks`, `topic.floor.min.insync.racks` and `leader.preferred.racks`. \
+            See [finishing an upgrade](upgrading.md#raising-the-feature-levels).",
+    }
     CertificatesNotReloaded = "CERTIFICATES_NOT_RELOADED", Notice, Cluster {
         meaning: "a changed key store, trust store or revocation list cannot work, so the node keeps using the \
             previous version",
@@ -673,7 +716,8 @@ codes! {
         meaning: "the balancer cannot move some replicas",
         remedy: "`kuorum balancer` says why and what to do",
         details: "See [what can block a move](balancer.md#blockers).",
-        causes: &[FencedBrokers, UnconfirmedBrokers, LeaderlessPartitions, UnderMinIsrPartitions],
+        causes: &[FencedBrokers, UnconfirmedBrokers, LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable,
+            UnderMinIsrPartitions],
     }
     InternalTopicsFewReplicas = "INTERNAL_TOPICS_FEW_REPLICAS", Notice, Cluster {
         meaning: "the internal topics have few replicas: losing one broker can stop consumer groups or transactions, \
@@ -681,6 +725,28 @@ codes! {
         remedy: "add replicas with `kuorum topics replicate`",
         details: "If a cluster has grown from one node, its internal topics still have their original number of \
             replicas. See [adding replicas](operations.md#adding-replicas).",
+    }
+    TopicsNeedOneRack = "TOPICS_NEED_ONE_RACK", Notice, Cluster {
+        meaning: "losing one rack would leave these topics with fewer replicas than min.insync.replicas, so they \
+            would refuse acks=all even after that rack is given up",
+        remedy: "run `kuorum topics replicate --all --per-rack 2`. For internal topics that are not created yet, \
+            raise offsets.topic.replication.factor and transaction.state.log.replication.factor",
+        details: "Only topics with a `min.insync.racks` above 1 are reported. See [sites](sites.md).",
+    }
+    InternalTopicsFewerRacks = "INTERNAL_TOPICS_FEWER_RACKS", Notice, Cluster {
+        meaning: "some topic has a higher min.insync.racks than the internal topics, so the loss of a rack can lose \
+            committed offsets and the outcomes of transactions, although that topic's records survive",
+        remedy: "set min.insync.racks as the cluster's default, which covers the internal topics",
+        details: "See [sites](sites.md).",
+    }
+    BrokersWithoutRack = "BROKERS_WITHOUT_RACK", Notice, Cluster {
+        meaning: "these brokers have no broker.rack, so their replicas count for no rack in min.insync.racks",
+        remedy: "set broker.rack, and restart these brokers one at a time",
+        details: "The note appears only if some `min.insync.racks` is above 1.",
+    }
+    PreferredRackUnknown = "PREFERRED_RACK_UNKNOWN", Notice, Cluster {
+        meaning: "leader.preferred.racks names racks that no broker is in, and those entries have no effect",
+        remedy: "correct the setting; `kuorum racks list` shows the racks' names",
     }
     ArchiveShortRetention = "ARCHIVE_SHORT_RETENTION", Notice, Cluster {
         meaning: "the value of archive.retention.ms is less than archive.interval.ms, so all restore points expire \
@@ -732,7 +798,7 @@ codes! {
             causes of rebalances; also check the consumers' logs",
         details: "See [how far behind a group is](consumer-groups.md#how-far-behind).",
         alert: Some("KuorumGroupBehind"),
-        causes: &[LeaderlessPartitions, UnderMinIsrPartitions],
+        causes: &[LeaderlessPartitions, TopicsTooFewRacks, RackUnavailable, UnderMinIsrPartitions],
     }
     ShareLocksExpiring = "SHARE_LOCKS_EXPIRING", Notice, Application {
         meaning: "in the last five minutes, share consumers held records until their locks expired, so those records \
@@ -823,6 +889,25 @@ codes! {
         remedy: "unless that is intended, add replicas with `kuorum topics replicate`",
         details: "See [adding replicas](operations.md#adding-replicas).",
     }
+    MinRacksCapped = "MIN_RACKS_CAPPED", Info, Application {
+        meaning: "these topics have fewer replicas than the min.insync.racks that they inherit, so they acknowledge \
+            records in fewer racks",
+        remedy: "unless that is intended, add replicas with `kuorum topics replicate`",
+        details: "See [sites](sites.md).",
+    }
+    IsrInOneRack = "ISR_IN_ONE_RACK", Info, Cluster {
+        meaning: "these topics have replicas in several racks, but partitions whose in-sync replicas are all in one. \
+            Losing that rack now can lose acknowledged records",
+        remedy: "bring the other replicas back in sync. To refuse writes in this state instead, set min.insync.racks=2",
+        details: "See [sites](sites.md).",
+    }
+    ReplicasNotSpread = "REPLICAS_NOT_SPREAD", Info, Cluster {
+        meaning: "these topics have partitions with more replicas in one rack than necessary, so losing that rack \
+            can stop writes",
+        remedy: "if the balancer moved the replicas while a rack was down, it spreads them again when the rack is \
+            back. Otherwise reassign them, or set balancer.mode=balance",
+        details: "`kuorum status` says which case applies. See [the balancer](balancer.md).",
+    }
     PageCacheDurability = "PAGE_CACHE_DURABILITY", Info, Application {
         meaning: "these topics have acks.durability=page.cache",
         remedy: "unless that is intended, set acks.durability=flushed",
@@ -870,6 +955,13 @@ codes! {
     VoterJoining = "VOTER_JOINING", Info, Cluster {
         meaning: "a new controller is catching up",
         remedy: "wait: the controller becomes a voter when it has caught up",
+    }
+    VotersInOneRack = "VOTERS_IN_ONE_RACK", Info, Cluster {
+        meaning: "the quorum has no majority without this rack. If the rack is lost, no leader is elected, and the \
+            rack cannot be given up",
+        remedy: "spread the voters over at least three racks with `kuorum quorum add` and `kuorum quorum remove`",
+        details: "A controller's rack is the `broker.rack` in its own config file, and is unknown while the \
+            controller is down. The note appears only if the brokers are in several racks. See [sites](sites.md).",
     }
     EvenVoters = "EVEN_VOTERS", Info, Cluster {
         meaning: "the quorum has an even number of voters, so it survives no more failures than it would with one \

@@ -2,6 +2,7 @@
 //!
 //! These are notes, because files disagree during every roll that changes a default.
 
+use kuorum_metadata::MetadataImage;
 use kuorum_metadata::health::HealthCode;
 use kuorum_rules::config_files::{Mismatch, Node};
 
@@ -9,15 +10,24 @@ use super::Context;
 use super::finding::{Finding, Item, SAMPLE};
 
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
-    findings(&cx.admin.active.file_mismatches())
+    findings(cx.image, cx.admin.active.file_mismatches())
 }
 
-fn findings(mismatches: &[Mismatch]) -> Vec<Finding> {
+pub(super) fn findings(image: &MetadataImage, mismatches: Vec<Mismatch>) -> Vec<Finding> {
+    // Neither correcting the files nor confirming helps if the feature level forbids the setting.
+    let (mismatches, too_new): (Vec<_>, Vec<_>) = mismatches.into_iter().partition(|it| {
+        let name = it.in_force.split('=').next();
+        name.is_none_or(|name| image.allows_setting(name))
+    });
     let disputed = mismatches.iter().filter(|it| it.unconfirmed.is_none());
     let waiting = mismatches
         .iter()
         .filter_map(|it| Some(item(it).command(it.unconfirmed.as_ref()?)));
     vec![
+        Finding::new(
+            HealthCode::RackSettingsNeedUpgrade,
+            too_new.iter().map(item),
+        ),
         Finding::new(HealthCode::ConfigFilesDisagree, disputed.map(item)),
         Finding::new(HealthCode::ConfigAwaitsConfirmation, waiting)
             .remedy(

@@ -6,9 +6,9 @@ use std::fmt::Display;
 use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::image::is_internal_topic;
-use kuorum_metadata::{MetadataImage, PartitionImage};
+use kuorum_metadata::{MetadataImage, MinIsr, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
-use kuorum_rules::election::{effective_min_isr, manual_unclean_candidate};
+use kuorum_rules::election::manual_unclean_candidate;
 use kuorum_rules::lost_partitions::is_restorable;
 
 use super::Context;
@@ -338,17 +338,20 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
 /// Reports partitions that have a leader but fewer in-sync replicas than `min.insync.replicas`.
 /// Topics that allow unclean election are reported separately, because their operator evidently
 /// wants them to stay available, and may not expect `acks=all` writes to them to fail.
+///
+/// A partition whose ISR is also in too few racks is left to the checks of racks.
 fn under_min_isr(image: &MetadataImage) -> [Finding; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {
-            let min = effective_min_isr(image, topic, partition);
-            let under = partition.leader.is_some() && partition.isr.len() < min;
+            let (min, isr) = (MinIsr::of(image, &topic.name, partition), &partition.isr);
+            let under =
+                partition.leader.is_some() && !min.is_met_by(isr) && min.racks.is_met_by(isr);
             under && image.unclean_election_allowed(&topic.name) == unclean
         })
     };
     let found = |unclean: bool| {
         under(unclean).map(|(topic, index, partition)| {
-            let min = effective_min_isr(image, topic, partition);
+            let min = MinIsr::of(image, &topic.name, partition).replicas;
             let wanted = image.min_insync_replicas(&topic.name);
             let capped = match wanted > min {
                 true => format!("; min.insync.replicas={wanted} means all of its replicas"),

@@ -28,6 +28,7 @@ pub(super) mod mirrors;
 mod notes;
 mod orphans;
 mod quorum;
+mod racks;
 mod rebuilt_files;
 mod replication;
 mod security;
@@ -81,6 +82,8 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     mirrors::check,
     notes::check,
     orphans::check,
+    racks::check,
+    racks::notes::check,
     rebuilt_files::check,
     replication::check,
     share_groups::check,
@@ -149,6 +152,8 @@ async fn run_checks(admin: &Admin) -> Vec<Finding> {
         findings.extend(security::check(&cx, controllers));
         findings.extend(disks::findings(&admin.active.impairments(), &voters));
         findings.extend(voters::note(&admin.quorum.status()));
+        let voter_racks = Vec::from_iter(voters.iter().map(voters::Checked::rack));
+        findings.push(racks::notes::voters_in_one_rack(image, &voter_racks));
     }
     findings
 }

@@ -57,8 +57,14 @@ fn weakness(image: &MetadataImage, topic: &TopicImage, replicas: usize) -> Optio
     if replicas < REPLICAS {
         causes.push(format!("{replicas} replica(s)"));
     }
-    if !(MIN_ISR..replicas.max(REPLICAS)).contains(&min_isr) {
-        causes.push(format!("min.insync.replicas={min_isr}"));
+    // Every rack that must be in sync needs an in-sync replica of its own.
+    let min_racks = image.min_insync_racks(&topic.name);
+    let needed = min_isr.max(min_racks.min(replicas));
+    if !(MIN_ISR..replicas.max(REPLICAS)).contains(&needed) {
+        causes.push(match needed > min_isr {
+            true => format!("min.insync.racks={min_racks}"),
+            false => format!("min.insync.replicas={min_isr}"),
+        });
     }
     if image.unclean_election_allowed(&topic.name) {
         causes.push("unclean.leader.election.enable=true".to_owned());

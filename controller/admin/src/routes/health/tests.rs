@@ -7,17 +7,19 @@ use kuorum_admin_api::durability::{PAGE_CACHE, survives};
 use kuorum_admin_api::{HangingTransaction, Health, HealthNote, HealthReason};
 use kuorum_controller_core::coordinator_topics::Demand;
 use kuorum_metadata::command::{Command, CreateTopics, NewTopic};
-use kuorum_metadata::image::{METADATA_VERSION, RESTORE_LEVEL};
+use kuorum_metadata::image::{KUORUM_VERSION, METADATA_VERSION, RACKS_LEVEL};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionRecord, RegisterBroker};
 use kuorum_metadata::rpc::health::GroupNote;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::{BrokerId, DirectoryId, IncarnationId, Monotonic, Timestamp, TopicId};
+use kuorum_rules::config_files::{Mismatch, Node};
 use uuid::Uuid;
 
 use super::finding::{Item, Subject, report, unfiltered};
 use super::notes::older_features;
 use super::{
-    coordinator_topics, damaged_logs, groups, hanging_transactions, metadata, quorum, timestamps,
+    config_files, coordinator_topics, damaged_logs, groups, hanging_transactions, metadata, quorum,
+    timestamps,
 };
 
 fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
@@ -38,23 +40,31 @@ fn directory(broker: i32) -> DirectoryId {
     DirectoryId(Uuid::from_u128(100 + broker as u128))
 }
 
-/// Builds an image with brokers 1 to 3 and a one-partition topic `t`, from `key=value` pairs.
-fn image(words: &str) -> MetadataImage {
+/// Builds an image with brokers 1 to 3 and a one-partition topic `t`, from `key=value` pairs. The
+/// first pair with a key counts.
+///
+/// `racks` replaces the brokers with one for each listed rack, where `-` is none, and `former` is
+/// the last broker's former rack. `leader1` and `isr1` add partition 1. `default.KEY` sets a default
+/// of the cluster.
+pub(super) fn image(words: &str) -> MetadataImage {
     let get = |key: &str| {
         let mut words = words.split_whitespace();
         words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
     };
     let members = |key: &str| ids(get(key).unwrap_or_default());
     let topic_id = TopicId(Uuid::from_u128(7));
-    let mut records: Vec<MetadataRecord> = (1..=3)
-        .map(|id| {
+    let topic = get("topic").unwrap_or("t");
+    let racks = get("racks").unwrap_or("-,-,-").split(',');
+    let mut records: Vec<MetadataRecord> = (1..)
+        .zip(racks)
+        .map(|(id, rack)| {
             MetadataRecord::RegisterBroker(RegisterBroker {
                 broker_id: BrokerId(id),
                 incarnation_id: IncarnationId(Uuid::from_u128(1)),
                 broker_epoch: None,
                 listeners: Vec::new(),
                 http: String::new(),
-                rack: None,
+                rack: (rack != "-").then(|| rack.to_owned()),
                 directories: vec![directory(id)],
                 fenced: !members("alive").contains(&BrokerId(id)),
                 in_controlled_shutdown: false,
@@ -65,34 +75,67 @@ fn image(words: &str) -> MetadataImage {
             })
         })
         .collect();
+    let last_broker = BrokerId(records.len() as i32);
+    records.extend(get("former").map(|rack| MetadataRecord::BrokerFormerRack {
+        broker_id: last_broker,
+        rack: Some(rack.to_owned()),
+    }));
+    records.extend(get("level").map(|level| MetadataRecord::FeatureLevel {
+        name: KUORUM_VERSION.to_owned(),
+        level: level.parse().expect("a number"),
+    }));
     records.push(MetadataRecord::Topic {
-        name: "t".to_owned(),
+        name: topic.to_owned(),
         topic_id,
     });
-    let mut directories: Vec<DirectoryId> = (1..=3).map(directory).collect();
+    let replicas = ids(get("replicas").unwrap_or("1,2,3"));
+    let mut directories = Vec::from_iter(replicas.iter().map(|id| directory(id.0)));
     if get("lost").is_some() {
         directories[2] = directory(9);
     }
-    records.push(MetadataRecord::Partition(PartitionRecord {
+    let first = PartitionRecord {
         directories,
         isr: members("isr"),
         leader: members("leader").first().copied(),
         elr: members("elr"),
         last_known_elr: members("known"),
         unfilled: members("unfilled"),
-        ..PartitionRecord::of(topic_id, 0, ids("1,2,3"))
-    }));
+        waived_rack: get("waived").map(str::to_owned),
+        spread_reduced: get("reduced").is_some(),
+        ..PartitionRecord::of(topic_id, 0, replicas)
+    };
+    let second = get("isr1").map(|isr| PartitionRecord {
+        partition: 1,
+        isr: ids(isr),
+        leader: members("leader1").first().copied(),
+        ..first.clone()
+    });
+    records.extend(
+        [first]
+            .into_iter()
+            .chain(second)
+            .map(MetadataRecord::Partition),
+    );
     for (key, name) in [
         ("unclean", "unclean.leader.election.enable"),
         ("min", "min.insync.replicas"),
+        ("minracks", "min.insync.racks"),
+        ("preferred", "leader.preferred.racks"),
         ("durability", "acks.durability"),
     ] {
         records.extend(get(key).map(|value| MetadataRecord::Config {
-            resource: ConfigResource::Topic("t".to_owned()),
+            resource: ConfigResource::Topic(topic.to_owned()),
             name: name.to_owned(),
             value: Some(value.to_owned()),
         }));
     }
+    let defaults = words.split_whitespace().rev();
+    let defaults = defaults.filter_map(|word| word.strip_prefix("default.")?.split_once('='));
+    records.extend(defaults.map(|(name, value)| MetadataRecord::Config {
+        resource: ConfigResource::ClusterDefault,
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    }));
     MetadataImage::from_records(0, &records)
 }
 
@@ -354,7 +397,7 @@ fn an_older_feature_level_is_a_note_with_what_raises_it() {
         for (name, level) in [
             (METADATA_VERSION, metadata),
             ("transaction.version", transaction),
-            ("kuorum.version", RESTORE_LEVEL),
+            (KUORUM_VERSION, RACKS_LEVEL),
             ("share.version", 2),
         ] {
             let name = name.to_owned();
@@ -596,5 +639,24 @@ fn topics_that_one_fault_can_harm_are_noted() {
             notes.first().map(|it| (&*it.code, &*it.sample[0])),
             expected
         );
+    }
+}
+
+#[test]
+fn a_rack_setting_in_files_waits_for_the_feature_level() {
+    for (level, key, expected) in [
+        (5, "min.insync.racks", "RACK_SETTINGS_NEED_UPGRADE"),
+        (6, "min.insync.racks", "CONFIG_FILES_DISAGREE"),
+        (5, "min.insync.replicas", "CONFIG_FILES_DISAGREE"),
+    ] {
+        let mismatch = Mismatch {
+            in_force: format!("{key}=1"),
+            files: [(Some(format!("{key}=2")), vec![Node::Controller(1)])].into(),
+            unknown: Vec::new(),
+            unconfirmed: None,
+        };
+        let image = image(&format!("level={level}"));
+        let notes = unfiltered(config_files::findings(&image, vec![mismatch])).notes;
+        assert_eq!(Vec::from_iter(notes.iter().map(|it| &it.code)), [expected]);
     }
 }
