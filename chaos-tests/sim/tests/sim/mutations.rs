@@ -565,6 +565,7 @@ fn every_rule_of_sites_is_missed() {
     expect_violations(OF_SITES, run_with_sites);
 }
 
+#[allow(clippy::print_stdout, reason = "the test reports the seed that found each mutation")]
 fn expect_violations<T>(rows: &[Row], run: fn(u64, Options) -> kuorum_sim::Outcome<T>) {
     for (rule, seeds, guards) in rows {
         let found =
