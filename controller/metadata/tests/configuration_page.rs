@@ -64,7 +64,8 @@ const ESSENTIAL: [(&str, &str); 20] = [
     ),
     (
         "broker.rack",
-        "Set it to the broker's rack or availability zone, so that a partition's replicas do not fail together.",
+        "Set it to the node's rack or availability zone, so that a partition's replicas do not fail together. With \
+         `min.insync.racks=2`, acknowledged records then [survive the loss of a site](sites.md).",
     ),
     (
         "auto.create.topics.enable",

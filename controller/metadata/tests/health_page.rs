@@ -59,6 +59,24 @@ const SUBJECTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "Racks and sites",
+        &[
+            "BROKERS_WITHOUT_RACK",
+            "BROKER_RACK_UNCONFIRMED",
+            "INTERNAL_TOPICS_FEWER_RACKS",
+            "ISR_IN_ONE_RACK",
+            "MIN_RACKS_CAPPED",
+            "PREFERRED_RACK_UNKNOWN",
+            "RACK_GIVEN_UP",
+            "RACK_SETTINGS_NEED_UPGRADE",
+            "RACK_UNAVAILABLE",
+            "REPLICAS_NOT_SPREAD",
+            "TOPICS_NEED_ONE_RACK",
+            "TOPICS_TOO_FEW_RACKS",
+            "VOTERS_IN_ONE_RACK",
+        ],
+    ),
+    (
         "Brokers",
         &[
             "BROKERS_NOT_INSPECTED",

@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use kuorum_admin_api::durability::{FLUSHED, PAGE_CACHE, survives};
+use kuorum_admin_api::durability::{FLUSHED, PAGE_CACHE, survives_in_racks};
 use kuorum_admin_api::{
     AddPartitions, AddPartitionsReport, CreateTopic, DeleteTopicQuery, NameQuery, Page, Topic,
 };
@@ -60,13 +60,14 @@ pub(crate) async fn get(
         Durability::Flushed => FLUSHED,
         Durability::PageCache => PAGE_CACHE,
     };
-    // Every rack that must be in sync has a copy of an acknowledged record, unless it is given up.
-    let copies = topic.partitions.values().map(|partition| {
+    let minimums = (topic.partitions.values()).map(|partition| {
         let MinIsr { replicas, racks } = MinIsr::of(&image, &name, partition);
-        replicas.max(racks.required.saturating_sub(racks.waived.iter().count()))
+        let waived = usize::from(racks.waived.is_some());
+        (racks.required.saturating_sub(waived), replicas)
     });
-    let min_isr = copies.min().unwrap_or(0);
-    found.survives = survives(durability, min_isr, image.unclean_election_allowed(&name));
+    let (min_racks, min_isr) = minimums.min().unwrap_or_default();
+    let unclean = image.unclean_election_allowed(&name);
+    found.survives = survives_in_racks(durability, min_isr, min_racks, unclean);
     Ok(Json(found))
 }
 
