@@ -39,7 +39,7 @@ TIMEOUT = 120
 LOAD_PARTITIONS = 3
 # The kuorum.version of the clusters that each release creates.
 LEVELS = {"78cc046": 0, "ca4311f": 0, "1c4acd4": 3, "3fc22a2": 4, "bae244e3": 5}
-NEWEST_LEVEL = 5
+NEWEST_LEVEL = 6
 # Releases at this level have a journal, and ask for a certificate on the HTTP port.
 JOURNAL_LEVEL = 4
 PROTOCOLS = ("classic", "consumer")
