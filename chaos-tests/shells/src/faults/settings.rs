@@ -99,6 +99,14 @@ impl Setting {
     }
 
     fn new(key: &'static ConfigKey) -> Self {
+        // The brokers have no racks, so a higher value in all files would stop the workload.
+        if key.name.ends_with("min.insync.racks") {
+            return Self {
+                key,
+                agreed: "1",
+                different: "2",
+            };
+        }
         let choices = match key.kind {
             Kind::Boolean => &["true", "false"],
             Kind::Choice(choices) | Kind::ListOf(choices) => choices,
