@@ -31,13 +31,14 @@ pub const ADMIN_FILE: &str = "admin.librdkafka.properties";
 
 /// The environment variables that change the cluster script's behaviour. The script inherits them
 /// from the user's shell, unless the cluster is [isolated](LocalCluster::isolated).
-const INHERITED_SWITCHES: [&str; 6] = [
+const INHERITED_SWITCHES: [&str; 7] = [
     "ANNOTATE",
     "ARCHIVE",
     "KEEP_SESSION",
     "ON_WORD",
     "SECURE",
     "SINGLE_NODE",
+    "SITES",
 ];
 
 const NEEDS_BASH: &str = "bash is needed to drive a local cluster";
@@ -341,6 +342,19 @@ impl LocalCluster {
         std::fs::write(&file, text.replace(&format!("log.dirs={one}"), &both))?;
         self.format_broker(id)?;
         Ok(more)
+    }
+
+    /// Sets `broker.rack` in the config file of a stopped broker.
+    ///
+    /// # Errors
+    /// If the file cannot be rewritten.
+    pub fn set_rack(&self, id: i32, rack: &str) -> Result<()> {
+        let file = self.broker_data(id).with_file_name("broker.properties");
+        let text = std::fs::read_to_string(&file)?;
+        let mut lines: Vec<&str> = text.lines().collect();
+        lines.retain(|line| !line.starts_with("broker.rack="));
+        let text = format!("{}\nbroker.rack={rack}\n", lines.join("\n"));
+        Ok(std::fs::write(file, text)?)
     }
 
     fn format_broker(&self, id: i32) -> Result<()> {

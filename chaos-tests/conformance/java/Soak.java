@@ -65,7 +65,9 @@ public class Soak {
             "bookkeeper", Soak::bookkeeper,
             "classic-group", application -> application.member("classic", "events"),
             "consumer-group", application -> application.member("consumer", "orders"));
-        bodies.forEach((name, body) -> new Thread(() -> new Soak(name).run(body), name).start());
+        for (var name : System.getenv("APPLICATIONS").split(",")) {
+            new Thread(() -> new Soak(name).run(bodies.get(name)), name).start();
+        }
         while (System.in.read() >= 0) {
             stopping = true;
         }

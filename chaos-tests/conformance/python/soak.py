@@ -3,6 +3,7 @@
 They report what the client tells them as lines of JSON, which src/chaos/applications/reports.rs
 defines. A line on standard input stops the writers, and its end stops the process. After a fatal
 error an application starts again with new clients, and the harness decides whether the run fails.
+The variable APPLICATIONS names the applications to run, separated by commas.
 """
 
 import itertools
@@ -286,8 +287,8 @@ def main() -> None:
         "classic-group": partial(member, "classic", "events"),
         "consumer-group": partial(member, "consumer", "orders"),
     }
-    for name, body in bodies.items():
-        threading.Thread(target=Application(name).run, args=[body], daemon=True).start()
+    for name in os.environ["APPLICATIONS"].split(","):
+        threading.Thread(target=Application(name).run, args=[bodies[name]], daemon=True).start()
     for _ in sys.stdin:
         STOPPING.set()
     with OUTPUT:

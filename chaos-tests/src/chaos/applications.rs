@@ -26,6 +26,7 @@ pub(super) mod exceptions;
 mod family;
 mod final_reads;
 mod reports;
+pub(super) mod transactions;
 
 /// The clients and programs that `conformance/install.sh` must have installed for the soak test.
 pub const CLIENTS: &[&str] = &[
@@ -207,6 +208,7 @@ impl Applications {
                 .try_for_each(Family::ensure_writers_stopped)
         })
         .await?;
+        final_reads::note_booked_offsets(lab).await?;
         final_reads::note_committed_offsets(lab).await?;
         eventually(async || {
             ensure!(queue::is_drained(lab).await?, "the queue has lag");
@@ -277,7 +279,7 @@ fn create_user(lab: &Lab) -> Result<Login> {
 
 /// Repeats `attempt` until it succeeds, or returns its last error after [`SETTLE`]. This function
 /// polls far less often than [`Lab::until`], whose polling would take CPU time from a busy cluster.
-async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(super) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + SETTLE;
     loop {
         let result = attempt().await;

@@ -206,7 +206,16 @@ impl Lab {
     /// # Errors
     /// If the broker does not start.
     pub async fn add_broker(&self) -> Result<()> {
-        let (cluster, broker) = (&self.faults.cluster, Process::Broker(4));
+        self.add_broker_in(4, None).await
+    }
+
+    /// Like [`Self::add_broker`], for broker 4 or 5. A `rack` replaces the one in the scenario's
+    /// settings.
+    ///
+    /// # Errors
+    /// If the broker does not start.
+    pub async fn add_broker_in(&self, id: i32, rack: Option<&str>) -> Result<()> {
+        let (cluster, broker) = (&self.faults.cluster, Process::Broker(id));
         tokio::task::block_in_place(|| {
             // Disk faults need a `chaos` directory in the broker's home at startup. The cluster
             // script refuses to add a broker whose home already exists, so add the broker first,
@@ -214,10 +223,38 @@ impl Lab {
             cluster.add_broker(broker.id())?;
             cluster.stop(broker)?;
             std::fs::create_dir(cluster.homes(broker)[0].join("chaos"))?;
+            if let Some(rack) = rack {
+                cluster.set_rack(id, rack)?;
+            }
             cluster.start(broker)
         })?;
         lock(&self.processes).push(broker);
         self.whole().await
+    }
+
+    /// Stops and unregisters a broker that has no replicas. New clients no longer get its address.
+    ///
+    /// # Errors
+    /// If the broker does not stop, or the controllers refuse.
+    pub async fn remove_broker(&self, id: i32) -> Result<()> {
+        let address = self.client_address(id).await?;
+        tokio::task::block_in_place(|| self.faults.cluster.stop(Process::Broker(id)))?;
+        self.kuorum(&["brokers", "unregister", &id.to_string(), "--yes"])?;
+        lock(&self.processes).retain(|process| *process != Process::Broker(id));
+        let mut bootstrap = lock(&self.bootstrap);
+        let others = bootstrap.servers.split(',').filter(|it| *it != address);
+        bootstrap.servers = Vec::from_iter(others).join(",");
+        Ok(())
+    }
+
+    /// Changes cluster-wide defaults. `settings` are `key=value`, separated by commas.
+    ///
+    /// # Errors
+    /// If the cluster refuses.
+    pub fn set_defaults(&self, settings: &str) -> Result<()> {
+        let command = "configs --entity-type brokers --entity-default --alter --add-config";
+        let arguments: Vec<&str> = command.split(' ').chain([settings]).collect();
+        self.kuorum(&arguments).map(drop)
     }
 
     /// Delays packets between the nodes, so that a round trip takes `round_trip`. See
@@ -351,7 +388,7 @@ impl Lab {
     pub async fn accounts(&self, name: &str, partitions: i32) -> Result<()> {
         let in_sync = [("min.insync.replicas", "2")];
         self.quiet_topic(name, partitions, 3, &in_sync).await?;
-        lock(&self.accounts).push(name.to_owned());
+        self.mark_transactional(name);
         let auditor = workload::audit(self.bootstrap(), name, partitions, self.history.clone())?;
         lock(&self.following).push(auditor);
         Ok(())
@@ -361,6 +398,12 @@ impl Lab {
     /// caller must read the topic's records itself. The topic may grow to `partitions` partitions.
     pub fn compare_replicas(&self, name: &str, partitions: i32) {
         lock(&self.topics).push((name.to_owned(), partitions));
+        self.mark_transactional(name);
+    }
+
+    /// Leaves a topic out of the final read of [`Self::finish`], which would also return the records
+    /// of aborted transactions.
+    pub fn mark_transactional(&self, name: &str) {
         lock(&self.accounts).push(name.to_owned());
     }
 
@@ -396,11 +439,24 @@ impl Lab {
     /// # Errors
     /// If the topic is refused, or broker 1 does not become its leader.
     pub async fn topic_led_by_broker_1(&self, name: &str, configs: &[(&str, &str)]) -> Result<()> {
+        self.topic_on(name, &[1, 2, 3], configs).await
+    }
+
+    /// The same on the brokers `replicas`, of which the first leads.
+    ///
+    /// # Errors
+    /// If the topic is refused, or the first replica does not become its leader.
+    pub async fn topic_on(
+        &self,
+        name: &str,
+        replicas: &[i32],
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
         let brokers = Brokers::new(self.bootstrap());
-        brokers.create_on(name, &[1, 2, 3], configs).await?;
+        brokers.create_on(name, replicas, configs).await?;
         lock(&self.topics).push((name.to_owned(), 1));
-        self.partition_until(name, "broker 1 leads a full ISR", |partition| {
-            partition.leader == Some(1) && partition.isr.len() == 3
+        self.partition_until(name, "the first replica leads a full ISR", |partition| {
+            partition.leader.as_ref() == replicas.first() && partition.isr.len() == replicas.len()
         })
         .await
         .map(drop)
@@ -452,6 +508,12 @@ impl Lab {
     /// # Errors
     /// When it cannot connect.
     pub async fn wait_at(&self, broker: i32, stream: Stream) -> Result<Waiting> {
+        let address = self.client_address(broker).await?;
+        let credentials = self.bootstrap().credentials;
+        Waiting::at(&address, &credentials, stream, self.history.clone()).await
+    }
+
+    async fn client_address(&self, broker: i32) -> Result<String> {
         let brokers = self.admin.brokers().await?;
         let mut listeners = brokers
             .iter()
@@ -460,9 +522,7 @@ impl Lab {
         let client = listeners
             .find(|listener| listener.name == "CLIENT")
             .with_context(|| format!("where clients find broker {broker}"))?;
-        let address = format!("{}:{}", client.host, client.port);
-        let credentials = self.bootstrap().credentials;
-        Waiting::at(&address, &credentials, stream, self.history.clone()).await
+        Ok(format!("{}:{}", client.host, client.port))
     }
 
     /// From here on records of this partition may be lost, acknowledged or not: an unclean election

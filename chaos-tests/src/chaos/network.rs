@@ -19,11 +19,11 @@ pub const CLIENTS: &str = "10.77.0.254";
 /// The number of the host on which the clients run.
 pub const CLIENTS_HOST: i32 = 254;
 
-/// The host numbers of the first cluster: one for each of its three nodes, and one for a broker
+/// The host numbers of the first cluster: one for each of its three nodes, and two for brokers
 /// that a scenario may add.
-pub const FIRST_SITE: RangeInclusive<i32> = 1..=4;
+pub const FIRST_SITE: RangeInclusive<i32> = 1..=5;
 /// The nodes of a second cluster, which exist only if a scenario adds them.
-pub const SECOND_SITE: RangeInclusive<i32> = 5..=7;
+pub const SECOND_SITE: RangeInclusive<i32> = 6..=8;
 
 /// The subnet that contains every node's address, but not the clients' address.
 const NODES: &str = "10.77.0.0/28";

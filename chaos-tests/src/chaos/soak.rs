@@ -55,7 +55,9 @@ pub const SOAK: Scenario = Scenario {
         hosts: true,
         chaos_build: true,
         stock_clients: applications::CLIENTS,
+        stock_clients_log_in: true,
         open_cluster: false,
+        round_trip: Duration::ZERO,
     },
     // Shorten the intervals of background work, so that each kind of work happens many times within
     // minutes.

@@ -18,8 +18,8 @@ use kuorum_protocol::record::batch::batches;
 use kuorum_storage::checkpoint::{HIGH_WATERMARKS, offsets_from_text};
 
 const EVERY: Duration = Duration::from_millis(50);
-/// The highest broker id. A cluster starts with three brokers, and a run may add a fourth.
-const MAX_BROKER: i32 = 4;
+/// The highest broker id. A cluster starts with three brokers, and a run may add two.
+const MAX_BROKER: i32 = 5;
 
 /// Looks at a topic's partitions until it is told to stop.
 #[derive(Debug)]

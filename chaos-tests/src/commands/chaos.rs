@@ -200,7 +200,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<&'static Scenario>> {
             false => scenarios::ALL.iter().collect(),
         };
         if arguments.secure {
-            chosen.retain(|it| !it.needs.open_cluster && it.needs.stock_clients.is_empty());
+            chosen.retain(|it| !it.needs.open_cluster && it.needs.can_log_in());
         }
         if let Some(wanted) = arguments.needs_chaos_build {
             chosen.retain(|scenario| scenario.needs.chaos_build == wanted);
@@ -348,7 +348,7 @@ async fn one(
         Some("needs the harness of the chaos build (make chaos-build)")
     } else if scenario.needs.open_cluster && options.secure {
         Some("starts from an open cluster (run it without SECURE=1)")
-    } else if !scenario.needs.stock_clients.is_empty() && options.secure && !is_soak {
+    } else if options.secure && !scenario.needs.can_log_in() {
         Some("its stock clients get no credentials (run it without SECURE=1)")
     } else {
         not_installed.as_deref()
@@ -363,9 +363,12 @@ async fn one(
     {
         return Ok(not_run(scenario, &error.to_string()));
     }
-    let _delayed_links = match round_trip.is_zero() {
-        true => None,
-        false => Some(lab.delay_links(round_trip)?),
+    let _delayed_links = match round_trip.max(scenario.needs.round_trip) {
+        Duration::ZERO => None,
+        longer => match lab.delay_links(longer) {
+            Ok(links) => Some(links),
+            Err(error) => return Ok(not_run(scenario, &format!("{error:#}"))),
+        },
     };
     let story = async {
         (scenario.run)(&lab).await?;

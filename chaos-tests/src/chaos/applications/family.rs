@@ -1,4 +1,4 @@
-//! Starts and controls a "family": one process that runs all of the soak test's applications on one
+//! Starts and controls a "family": one process that runs the soak test's applications on one
 //! client library.
 
 use std::fs::File;
@@ -33,6 +33,7 @@ const IDS_PER_FAMILY: u64 = 1_000_000_000;
 #[derive(Debug)]
 pub(super) struct Family {
     name: &'static str,
+    applications: Vec<&'static str>,
     child: Child,
     input: ChildStdin,
     recorder: Arc<Mutex<Recorder>>,
@@ -51,23 +52,37 @@ impl Family {
             let group = group.into();
             lab.history.note(Event::Group { group, happened });
         }
+        let clients = FAMILIES.map(|(_, client)| client);
+        Self::start_some(lab, login, &clients, &[&WRITERS[..], &READERS].concat())
+    }
+
+    /// Starts only `applications`, on only `clients`. franz-go's program always runs all
+    /// applications.
+    pub(super) fn start_some(
+        lab: &Lab,
+        login: &Login,
+        clients: &[&str],
+        applications: &[&'static str],
+    ) -> Result<Vec<Self>> {
         (1..)
             .zip(FAMILIES)
-            .map(|(range, (name, client))| Self::start(lab, login, name, client, range))
+            .filter(|(_, (_, client))| clients.contains(client))
+            .map(|(range, family)| Self::start(lab, login, family, range, applications))
             .collect()
     }
 
     fn start(
         lab: &Lab,
         login: &Login,
-        name: &'static str,
-        client: &str,
+        (name, client): (&'static str, &str),
         range: u64,
+        applications: &[&'static str],
     ) -> Result<Self> {
         let log = format!("applications-{name}.log");
         let mut child = stock::program(client, &stock::usual_folder(), "Soak.java", "soak.py")
             .envs(login.variables())
             .env("KUORUM_BOOTSTRAP", lab.bootstrap().servers)
+            .env("APPLICATIONS", applications.join(","))
             .env("PARTITIONS", PARTITIONS.to_string())
             .env("FIRST_ID", (range * IDS_PER_FAMILY).to_string())
             .env("SEED", lab.seed.to_string())
@@ -93,6 +108,7 @@ impl Family {
         });
         Ok(Self {
             name,
+            applications: applications.to_vec(),
             child,
             input,
             recorder,
@@ -109,7 +125,7 @@ impl Family {
             !self.reading.is_finished(),
             "{name} has exited: see applications-{name}.log"
         );
-        let counts = WRITERS.iter().chain(&READERS).map(|&application| {
+        let counts = self.applications.iter().map(|&application| {
             let successes = recorder.successes.get(application).copied();
             (format!("{name} {application}"), successes.unwrap_or(0))
         });
@@ -124,7 +140,7 @@ impl Family {
 
     pub(super) fn ensure_writers_stopped(&self) -> Result<()> {
         let recorder = lock(&self.recorder);
-        for writer in WRITERS {
+        for &writer in self.applications.iter().filter(|it| WRITERS.contains(it)) {
             let has_stopped = recorder.stopped.contains(writer);
             ensure!(has_stopped, "{} {writer} waits for an outcome", self.name);
         }

@@ -15,9 +15,9 @@ use crate::transfers::{Side, number_in};
 use kuorum_checks::checkers::FINAL;
 use kuorum_checks::history::{Booking, Event, Membership};
 
-/// Waits until each consumer group has committed the end offsets of its topic, and records those
+/// Waits until the bookkeepers have committed the end offsets of their input, and records those
 /// offsets in the history.
-pub(super) async fn note_committed_offsets(lab: &Lab) -> Result<()> {
+pub(super) async fn note_booked_offsets(lab: &Lab) -> Result<()> {
     for (partition, offset) in drained(lab, BOOKKEEPERS, ORDERS).await? {
         let consumed = Booking::Consumed {
             from: ORDERS.into(),
@@ -26,6 +26,12 @@ pub(super) async fn note_committed_offsets(lab: &Lab) -> Result<()> {
         };
         lab.history.note(booking(LEDGER, consumed));
     }
+    Ok(())
+}
+
+/// Waits until each consumer group has committed the end offsets of its topic, and records those
+/// offsets in the history.
+pub(super) async fn note_committed_offsets(lab: &Lab) -> Result<()> {
     for (group, topic) in GROUPS {
         for (partition, offset) in drained(lab, group, topic).await? {
             let happened = Membership::Committed {
@@ -77,6 +83,12 @@ async fn end_offsets(lab: &Lab, topic: &str) -> Result<Vec<(i32, i64)>> {
 /// Reads the transactional topics, the compacted topic and the dead-letter topic into the history.
 pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
     queue::note_letters(lab).await?;
+    read_bookings(lab).await?;
+    read_table(lab).await
+}
+
+/// Reads the transactional topics into the history.
+pub(super) async fn read_bookings(lab: &Lab) -> Result<()> {
     for topic in [ACCOUNTS, LEDGER] {
         let records = read_committed(lab, topic).await?;
         lab.history.note(Event::Assigned {
@@ -94,6 +106,10 @@ pub(super) async fn read_topics(lab: &Lab) -> Result<()> {
             lab.history.note(booking(topic, booked));
         }
     }
+    Ok(())
+}
+
+async fn read_table(lab: &Lab) -> Result<()> {
     let mut rows = Vec::new();
     for record in read_committed(lab, TABLE).await? {
         let key = String::from_utf8(record.key.context("a row has a key")?.to_vec())?;

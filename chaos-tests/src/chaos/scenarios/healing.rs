@@ -1,12 +1,12 @@
 //! The balancer gives a new broker its share, waits out restarts and outages, and replaces a broker
-//! that is gone for good.
+//! that is gone for good. If a replaced rack returns, the balancer spreads the replicas again.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::{Balancer, BrokerState};
 
-use super::{Lab, Mutation, NOTHING, Needs, QUICK, Scenario};
+use super::{Lab, Mutation, NOTHING, Needs, QUICK, QUICK_IN_SITES, Scenario};
 use crate::chaos::lab::SETTLE;
 use crate::cluster::Process;
 use crate::workload::Stream;
@@ -94,7 +94,7 @@ async fn self_healing(lab: &Lab) -> Result<()> {
 
 async fn give_a_share(lab: &Lab) -> Result<()> {
     tokio::task::block_in_place(|| lab.faults.cluster.add_broker(4))?;
-    set(lab, "balancer.mode=balance")?;
+    lab.set_defaults("balancer.mode=balance")?;
     lab.until("each of four brokers has ten replicas", async || {
         let balancer = balancer(lab).await?;
         let even = balancer
@@ -104,7 +104,7 @@ async fn give_a_share(lab: &Lab) -> Result<()> {
         Ok(even.count() == 4 && balancer.moves.is_empty())
     })
     .await?;
-    set(lab, "balancer.mode=heal")?;
+    lab.set_defaults("balancer.mode=heal")?;
     lab.step("a fourth broker has got its share");
     Ok(())
 }
@@ -143,36 +143,86 @@ async fn lose_a_broker(lab: &Lab) -> Result<()> {
         // The kernel now delivers the heartbeat that the broker sent while it was cut off.
         lab.faults.join(4)?;
     }
-    lab.until("broker 4 has no replicas", async || {
-        let brokers = lab.admin.brokers().await?;
-        Ok(brokers
-            .iter()
-            .any(|broker| broker.id == 4 && broker.replicas == 0))
-    })
-    .await?;
+    until_replaced(lab, 4, died).await?;
     ensure!(
         times_unfenced(lab, 4).await? == unfenced,
         "broker 4 was unfenced after its death"
     );
-    let took = died.elapsed();
-    ensure!(took >= DELAY, "broker 4 was replaced after only {took:?}");
-    lab.step(format!(
-        "the cluster has healed {took:.1?} after broker 4 died"
-    ));
     lab.whole().await
 }
 
-fn set(lab: &Lab, setting: &str) -> Result<()> {
-    let command = "configs --entity-type brokers --entity-default --alter --add-config";
-    let arguments: Vec<&str> = command.split(' ').chain([setting]).collect();
-    lab.kuorum(&arguments).map(drop)
+pub(super) const RACK_RETURNS: Scenario = Scenario {
+    name: "rack-returns",
+    story: "Four brokers are in three racks. One rack's only broker is down for longer than the \
+            balancer waits, and returns. Then the rack with two brokers dies.",
+    guards: "the default mode spreads the replicas again when a replaced rack returns",
+    without: "the replicas are replaced before the delay has passed; if they were not spread \
+              again, the next rack's failure would stop the writes",
+    fails_without: &[Mutation::BalancerDoesNotWait],
+    checkers: &["acked-is-read", "replicas-identical"],
+    needs: NOTHING,
+    set: QUICK_IN_SITES,
+    run: |lab| Box::pin(rack_returns(lab)),
+};
+
+async fn rack_returns(lab: &Lab) -> Result<()> {
+    lab.add_broker_in(4, Some("site-1")).await?;
+    lab.topic(TOPIC, 4, 3, &[("min.insync.replicas", "2")])
+        .await?;
+    let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
+    lab.flow(&stream, RATE).await?;
+
+    set_delay(lab, DELAY)?;
+    let died = Instant::now();
+    lab.faults.kill(Process::Broker(3))?;
+    until_replaced(lab, 3, died).await?;
+    lab.until("health notes the reduced spread", async || {
+        let notes = lab.admin.health().await?.notes;
+        Ok(notes.iter().any(|it| it.code == "REPLICAS_NOT_SPREAD"))
+    })
+    .await?;
+    set_delay(lab, Duration::from_secs(900))?;
+    lab.faults.start(Process::Broker(3))?;
+    lab.until("every partition spans three racks again", async || {
+        let partitions = lab.admin.partitions(TOPIC).await?;
+        Ok(partitions.iter().all(|it| {
+            it.replicas.len() == 3
+                && it.isr.len() == 3
+                && it.isr.contains(&2)
+                && it.isr.contains(&3)
+        }))
+    })
+    .await?;
+
+    lab.step("the replicas are spread again, and rack site-1 dies");
+    let rack = [Process::Broker(1), Process::Broker(4)];
+    lab.faults.kill_all(&rack)?;
+    lab.flow(&stream, RATE).await?;
+    stream.stop().await?;
+    lab.faults.start_all(&rack)?;
+    lab.ensure_no_failed_write()
+}
+
+/// Waits until broker `id` has no replicas. That must take at least [`DELAY`] from when it `died`.
+async fn until_replaced(lab: &Lab, id: i32, died: Instant) -> Result<()> {
+    lab.until(&format!("broker {id} has no replicas"), async || {
+        let brokers = lab.admin.brokers().await?;
+        Ok(brokers.iter().any(|it| it.id == id && it.replicas == 0))
+    })
+    .await?;
+    let took = died.elapsed();
+    ensure!(
+        took >= DELAY,
+        "broker {id} was replaced after only {took:?}"
+    );
+    lab.step(format!(
+        "the cluster has healed {took:.1?} after broker {id} died"
+    ));
+    Ok(())
 }
 
 fn set_delay(lab: &Lab, delay: Duration) -> Result<()> {
-    set(
-        lab,
-        &format!("balancer.replace.after.ms={}", delay.as_millis()),
-    )
+    lab.set_defaults(&format!("balancer.replace.after.ms={}", delay.as_millis()))
 }
 
 async fn until_fenced(lab: &Lab, count: usize) -> Result<()> {

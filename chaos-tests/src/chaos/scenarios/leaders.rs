@@ -81,6 +81,11 @@ async fn rolling_restart(lab: &Lab) -> Result<()> {
         restart_node(lab, id, &stream).await?;
     }
     stream.stop().await?;
+    ensure_undisturbed_by_restarts(lab)
+}
+
+/// Checks that no write has failed so far, or waited longer than a change of leaders may take.
+pub(super) fn ensure_undisturbed_by_restarts(lab: &Lab) -> Result<()> {
     let pause = lab.longest_pause();
     lab.step(format!("the longest pause was {} ms", pause.as_millis()));
     ensure!(
@@ -93,19 +98,24 @@ async fn rolling_restart(lab: &Lab) -> Result<()> {
 /// Restarts a node's broker and then its controller, each once the cluster has recovered.
 pub(super) async fn restart_node(lab: &Lab, id: i32, stream: &Writing) -> Result<()> {
     for process in [Process::Broker(id), Process::Controller(id)] {
-        let stopping = Instant::now();
-        lab.faults.stop(process)?;
-        let took = stopping.elapsed();
-        lab.step(format!("{process} was gone after {} ms", took.as_millis()));
-        ensure!(
-            took < GONE,
-            "{process} was gone after {took:?} only: nobody took over what it led"
-        );
-        lab.faults.start(process)?;
+        restart(lab, process)?;
         lab.whole().await?;
         lab.flow(stream, RATE / 4).await?;
     }
     Ok(())
+}
+
+/// Stops a process, which must hand over its work promptly, and starts it again.
+pub(super) fn restart(lab: &Lab, process: Process) -> Result<()> {
+    let stopping = Instant::now();
+    lab.faults.stop(process)?;
+    let took = stopping.elapsed();
+    lab.step(format!("{process} was gone after {} ms", took.as_millis()));
+    ensure!(
+        took < GONE,
+        "{process} was gone after {took:?} only: nobody took over what it led"
+    );
+    lab.faults.start(process)
 }
 
 pub(super) const ISOLATE_THE_LEADER: Scenario = Scenario {

@@ -6,6 +6,7 @@
 use std::future::Future;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::Pin;
+use std::time::Duration;
 
 use anyhow::Result;
 
@@ -29,6 +30,7 @@ mod racks;
 mod recovery;
 mod second_site;
 mod security;
+mod sites;
 mod stale_state;
 mod transactions;
 mod unclean;
@@ -66,15 +68,29 @@ pub struct Needs {
     pub chaos_build: bool,
     /// Other people's clients, as `conformance/install.sh` calls them.
     pub stock_clients: &'static [&'static str],
+    /// Whether the scenario gives its stock clients credentials on a secure cluster.
+    pub stock_clients_log_in: bool,
     /// A cluster without security.
     pub open_cluster: bool,
+    /// The round trip between the nodes. Any value above zero needs `hosts`.
+    pub round_trip: Duration,
+}
+
+impl Needs {
+    /// Whether all of the scenario's clients can log in to a secure cluster.
+    #[must_use]
+    pub fn can_log_in(&self) -> bool {
+        self.stock_clients.is_empty() || self.stock_clients_log_in
+    }
 }
 
 const NOTHING: Needs = Needs {
     hosts: false,
     chaos_build: false,
     stock_clients: &[],
+    stock_clients_log_in: false,
     open_cluster: false,
+    round_trip: Duration::ZERO,
 };
 const HOSTS: Needs = Needs {
     hosts: true,
@@ -89,6 +105,11 @@ const CHAOS_BUILD: Needs = Needs {
 const QUICK: &str =
     "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000";
 
+/// Like [`QUICK`], with node N in the rack `site-N` and small internal topics.
+const QUICK_IN_SITES: &str = "broker.rack=site-@NODE_ID@ \
+    broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000 \
+    offsets.topic.num.partitions=4 transaction.state.log.num.partitions=4";
+
 /// All scenarios, in the order they are run in.
 pub const ALL: &[Scenario] = &[
     leaders::KILL_THE_LEADER,
@@ -100,6 +121,7 @@ pub const ALL: &[Scenario] = &[
     leaders::BACK_TO_BACK,
     racks::NEAREST_REPLICA,
     healing::SELF_HEALING,
+    healing::RACK_RETURNS,
     unclean::THE_CRISIS,
     unclean::BOTH_SETTINGS,
     unclean::THREE_UNCLEAN_ELECTIONS,
@@ -135,6 +157,10 @@ pub const ALL: &[Scenario] = &[
     stale_state::SLOW_MEMBER,
     security::OPEN_TO_SECURE,
     second_site::SITE_FAILOVER,
+    sites::SITE_LOST,
+    sites::SITES_CUT_APART,
+    sites::SITES_ROLL,
+    sites::THREE_SITES,
 ];
 
 /// The scenarios that every sample contains.
