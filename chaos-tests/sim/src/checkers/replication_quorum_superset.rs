@@ -14,7 +14,7 @@ impl Checker for ReplicationQuorumSuperset {
     fn on_state(&mut self, state: &State<'_>) -> Verdict {
         for partition in &state.partitions {
             let decided = &partition.decided;
-            if decided.isr.len() < partition.min_isr {
+            if !partition.min_isr.is_met_by(&decided.isr) {
                 continue;
             }
             for replica in &partition.replicas {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use kuorum_metadata::MinIsr;
 use kuorum_metadata::image::PartitionImage;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 
@@ -63,7 +64,7 @@ pub struct PartitionState<'a> {
     pub number: PartitionNumber,
     /// The partition in the controllers' metadata.
     pub decided: Arc<PartitionImage>,
-    pub min_isr: usize,
+    pub min_isr: MinIsr,
     /// DeleteRecords removed the records below this offset, so they are not checked.
     pub deleted_below: Offset,
     /// The committed records.

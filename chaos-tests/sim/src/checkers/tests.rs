@@ -103,7 +103,7 @@ impl History {
             partitions: vec![PartitionState {
                 number: 0,
                 decided: Arc::new(self.decided.clone()),
-                min_isr: 1,
+                min_isr: kuorum_metadata::MinIsr::of_replicas(1),
                 deleted_below: Offset(0),
                 committed: &committed,
                 replicas: self.replicas.clone(),

@@ -118,11 +118,12 @@ impl World {
         }
     }
 
-    /// Waits until the consumers have read all of partition 0, as the final checks expect. Records
+    /// Waits until the consumers have read all partitions, as the final checks expect. Records
     /// that the followers lacked during the fault become readable only after it has ended.
     pub(super) fn await_consumers(&mut self) {
         self.run_until(CONVERGENCE_TIMEOUT, |world| {
-            world.clients.have_read(0, world.ledgers[0].end())
+            let mut ledgers = world.ledgers.iter().enumerate();
+            ledgers.all(|(number, ledger)| world.clients.have_read(number, ledger.end()))
         });
     }
 

@@ -11,6 +11,8 @@ use crate::checkers::Event;
 
 /// How soon writes must resume after a rack is given up.
 const RESUME_WITHIN: Duration = Duration::from_secs(3);
+/// The longest time for which a site stays separated or destroyed.
+const LONGEST_FAULT: Duration = Duration::from_secs(7);
 
 impl World {
     /// Tells the checkers which broker is in which rack.
@@ -26,7 +28,7 @@ impl World {
 
     /// Injects a random fault into the site of `victim`.
     pub(super) fn hurt_site(&mut self, victim: BrokerId) {
-        let span = self.between(500_000, 7_000_000);
+        let span = self.between(500_000, LONGEST_FAULT.as_micros() as u64);
         match self.random.below(6) {
             0 | 1 => self.destroy_site(victim, span),
             kind @ 2..=4 => {
@@ -110,6 +112,8 @@ impl World {
         if !self.plan.sites.is_some_and(|sites| sites.needs_all_racks()) {
             return;
         }
+        // The scheduled end of an earlier fault would otherwise restore the links.
+        self.run_for(LONGEST_FAULT);
         let epochs = self.leader_epochs();
         let saturated = self.random.below(2) == 0;
         self.separate_site(member, saturated);
@@ -135,6 +139,5 @@ impl World {
         }
         self.network.mend_all();
         self.await_convergence("the site that was given up did not return");
-        self.await_consumers();
     }
 }

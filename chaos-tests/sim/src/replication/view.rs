@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kuorum_metadata::{MinIsr, MinRacks};
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::Durability;
@@ -49,8 +50,11 @@ pub(super) fn state_of<'a>(
                 .collect();
             Some(PartitionState {
                 number,
+                min_isr: MinIsr {
+                    replicas: plan.topic_of(number).min_isr,
+                    racks: MinRacks::of(controller.image(), plan.topic_of(number).name, &decided),
+                },
                 decided,
-                min_isr: plan.topic_of(number).min_isr,
                 deleted_below: deleted[number],
                 committed: &ledgers[number],
                 replicas,
