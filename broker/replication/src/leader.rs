@@ -26,6 +26,11 @@ use crate::stall::{LagCause, StallWatch};
 /// without this pause the checks could keep real ISR changes from being sent.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a follower in a rack that was just given up stays out of the ISR. Writes have stopped
+/// by then, so the follower looks caught up even if its link carries no records. If it joined at
+/// once, it would end the waiver and stop the writes again.
+const REJOIN_DELAY: Duration = Duration::from_secs(5);
+
 /// The end offsets of the leader's own log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnds {
@@ -83,6 +88,8 @@ pub struct Leader {
     /// The target number of replicas, excluding those being removed.
     replication_factor: usize,
     min_isr: MinIsr,
+    /// When this leader learned of the partition's waiver, if it has one.
+    waived_at: Monotonic,
     isr: IsrState,
     followers: BTreeMap<BrokerId, FollowerProgress>,
     /// The replicas whose disks were full at the latest fetch.
@@ -144,6 +151,7 @@ impl Leader {
                 replicas: min_replicas(&settings, assignment.replication_factor()),
                 racks: assignment.min_racks.clone(),
             },
+            waived_at: now,
             isr: IsrState::new(assignment, first_proposal),
             followers: BTreeMap::new(),
             full: Replicas::new(),
@@ -511,6 +519,9 @@ impl Leader {
             self.unreachable.clear();
         }
         let waived = self.min_isr.racks.waived.take();
+        if waived.is_none() {
+            self.waived_at = now;
+        }
         self.min_isr.racks.clone_from(&assignment.min_racks);
         // Apply the replica list from the metadata even if the leader already knows this partition
         // epoch. The leader may have learned the epoch from an `AlterPartition` response, which
@@ -686,7 +697,7 @@ impl Leader {
     }
 
     fn propose_to_expand(&mut self, joining: BrokerId, now: Monotonic) -> Option<IsrProposal> {
-        if !self.isr.may_propose(now) || !self.may_join(joining) {
+        if !self.isr.may_propose(now) || !self.may_join(joining, now) {
             return None;
         }
         let isr = self.isr.isr.committed().clone();
@@ -696,7 +707,7 @@ impl Leader {
     /// Returns whether a follower may join the ISR. Its log end must have reached both the high
     /// watermark *and* the offset at which the current leader epoch starts (KAFKA-7128). Only a log
     /// end that it reported in this leader epoch, and since its last restart, counts.
-    fn may_join(&self, broker: BrokerId) -> bool {
+    fn may_join(&self, broker: BrokerId, now: Monotonic) -> bool {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
         };
@@ -705,7 +716,7 @@ impl Leader {
                 .log_end()
                 .is_some_and(|end| self.is_far_enough(end))
             && self.has_shown_progress(progress)
-            && self.is_eligible(broker, progress)
+            && self.is_eligible(broker, progress, now)
     }
 
     #[cfg_attr(feature = "mutations", without(JoinBeforeEpochStart => end >= self.high_watermark))]
@@ -724,15 +735,28 @@ impl Leader {
     /// Returns whether the controller would accept the follower into the ISR. Its broker must be
     /// registered, neither fenced nor shutting down, and must not have restarted since its last
     /// fetch. Its log directory must be online, and neither full nor hung unless the ISR is too
-    /// small.
-    fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
+    /// small. If its rack is waived, it must also have shown that it keeps up.
+    fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress, now: Monotonic) -> bool {
         let is_impaired = self.full.contains(&broker) || self.hung.contains(&broker);
-        if is_impaired && self.has_min_isr() {
+        if is_impaired && self.has_min_isr() || self.is_held_by_waiver(broker, progress, now) {
             return false;
         }
         self.registrations.get(&broker).is_some_and(|registration| {
             is_in_service(registration) && is_same_incarnation(registration, progress)
         })
+    }
+
+    /// Returns whether a follower is in the waived rack, and has yet to keep up with the writes that
+    /// the waiver has let through.
+    #[cfg_attr(feature = "mutations", without(WaivedRackRejoinsAtOnce => false))]
+    fn is_held_by_waiver(
+        &self,
+        broker: BrokerId,
+        progress: &FollowerProgress,
+        now: Monotonic,
+    ) -> bool {
+        let keeps_up = || progress.is_caught_up(now, self.ends.log_end, REJOIN_DELAY / 2);
+        self.min_isr.racks.is_waived(broker) && (now < self.waived_at + REJOIN_DELAY || !keeps_up())
     }
 
     fn propose(&mut self, pending: Isr) -> IsrProposal {
@@ -824,7 +848,7 @@ impl Leader {
         let mut common = self.counted_end();
         for (broker, progress) in &self.followers {
             let holds = maximal.contains(broker)
-                || (self.is_caught_up(progress, now) && self.is_eligible(*broker, progress));
+                || (self.is_caught_up(progress, now) && self.is_eligible(*broker, progress, now));
             if !holds {
                 continue;
             }

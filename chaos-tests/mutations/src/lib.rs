@@ -27,6 +27,9 @@ pub enum Mutation {
     CancelIgnoresRacks,
     /// Giving up a rack does not fence its brokers, so they keep their leaderships.
     GivenUpRackStaysUnfenced,
+    /// A follower in a rack that was just given up rejoins the ISR without having kept up with any
+    /// write.
+    WaivedRackRejoinsAtOnce,
     /// The balancer moves replicas into fewer racks than `min.insync.racks`.
     BalancerIgnoresMinRacks,
     /// The leader counts its own unflushed records as stored when it advances the high watermark.
@@ -557,6 +560,7 @@ impl Mutation {
         Self::ElrIgnoresRacks,
         Self::CancelIgnoresRacks,
         Self::GivenUpRackStaysUnfenced,
+        Self::WaivedRackRejoinsAtOnce,
         Self::BalancerIgnoresMinRacks,
         Self::LeaderCountsUnflushed,
         Self::FollowerReportsUnflushed,

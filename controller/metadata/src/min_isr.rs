@@ -107,6 +107,12 @@ impl MinRacks {
         self.is_reached(&members.into_iter(), None)
     }
 
+    /// Whether `replica` is in the waived rack.
+    pub fn is_waived(&self, replica: BrokerId) -> bool {
+        let waived = (self.waived.as_ref()).and_then(|rack| self.replicas.get(rack));
+        waived.is_some_and(|replicas| replicas.contains(&replica))
+    }
+
     /// Whether the partition has replicas in `rack`, and too few racks without it.
     pub fn depends_on(&self, rack: &str) -> bool {
         self.replicas.contains_key(rack) && self.replicas.len() <= self.required

@@ -952,10 +952,23 @@ fn older_metadata_does_not_bring_back_a_waiver_that_a_reply_has_ended() {
     let mut leader = leader(&[1, 2], 2);
     let waiving = in_two_racks(&[1, 2], 2, Some("b"));
     let _ = leader.on_metadata(&waiving, at(0));
-    let joining = fetch(&mut leader, F3, 10, 1).proposal.unwrap();
-    let _ = leader.isr_decided(joining.number, accepted(3, &[1, 2, 3]), at(1));
-    let _ = leader.on_metadata(&waiving, at(2));
+    let joining = fetch(&mut leader, F3, 10, 5).proposal.unwrap();
+    let _ = leader.isr_decided(joining.number, accepted(3, &[1, 2, 3]), at(5));
+    let _ = leader.on_metadata(&waiving, at(6));
     assert_eq!(leader.min_isr.racks.waived, None);
+}
+
+#[test]
+fn a_waived_rack_delays_no_write_and_rejoins_only_after_it_has_kept_up() {
+    let mut leader = leader(&[1, 2], 2);
+    let _ = leader.on_metadata(&in_two_racks(&[1, 2], 2, Some("b")), at(0));
+    assert_eq!(fetch(&mut leader, F3, 10, 1).proposal, None);
+    for (end, now) in [(11, 2), (12, 6)] {
+        let _ = leader.on_log(ends(end, end), at(now));
+        let _ = fetch(&mut leader, F2, end, now);
+        assert_eq!(leader.high_watermark(), Offset(end));
+    }
+    assert!(fetch(&mut leader, F3, 12, 7).proposal.is_some());
 }
 
 #[test]

@@ -88,7 +88,13 @@ impl World {
         }
     }
 
+    /// Gives up the site of `member`, unless another site has lost records, which would then be in
+    /// neither.
     pub(super) fn give_up_site(&mut self, member: BrokerId) {
+        let (_, outside) = self.site_of(member);
+        if self.rough && outside.iter().any(|id| !self.nodes[id].lost.is_empty()) {
+            return;
+        }
         let rack = self.plan.rack_of(member).unwrap_or_default();
         let waived = self.decided(|controller, _| controller.give_up(&rack));
         self.note(|| format!("rack {rack} is to be given up: {waived:?} partitions waive it"));

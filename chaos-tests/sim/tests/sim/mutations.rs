@@ -250,6 +250,7 @@ const OF_SITES: &[Row] = &[
     (Mutation::ElrIgnoresRacks, 30, &["sites-survive"]),
     (Mutation::CancelIgnoresRacks, 2_000, &["sites-survive"]),
     (Mutation::GivenUpRackStaysUnfenced, 30, &["no-wedge"]),
+    (Mutation::WaivedRackRejoinsAtOnce, 200, &["no-wedge"]),
     (Mutation::BalancerIgnoresMinRacks, 300, &["sites-survive"]),
 ];
 
@@ -565,7 +566,10 @@ fn every_rule_of_sites_is_missed() {
     expect_violations(OF_SITES, run_with_sites);
 }
 
-#[allow(clippy::print_stdout, reason = "the test reports the seed that found each mutation")]
+#[allow(
+    clippy::print_stdout,
+    reason = "the test reports the seed that found each mutation"
+)]
 fn expect_violations<T>(rows: &[Row], run: fn(u64, Options) -> kuorum_sim::Outcome<T>) {
     for (rule, seeds, guards) in rows {
         let found =
