@@ -50,6 +50,15 @@ impl World {
         self.nodes.keys().copied().partition(is_beside)
     }
 
+    /// Whether a replica outside the site of `member` has lost its log, or never had one, and has
+    /// not been in sync since.
+    fn is_another_site_refilling(&self, member: BrokerId) -> bool {
+        self.site_of(member).1.iter().any(|id| {
+            let mut partitions = self.controller.image().partitions();
+            !self.nodes[id].lost.is_empty() || partitions.any(|(_, _, it)| it.unfilled.contains(id))
+        })
+    }
+
     /// Cuts the links between a site and the other brokers, or only drops the records on those links
     /// if they are `saturated`. Returns the links.
     fn separate_site(&mut self, member: BrokerId, saturated: bool) -> Vec<(Peer, Peer)> {
@@ -70,13 +79,13 @@ impl World {
         links
     }
 
-    /// Destroys a site with its disks, and restarts it empty after `span`. Does nothing while an
-    /// earlier loss is unrepaired or another site is given up, because records could then be lost.
+    /// Destroys a site with its disks, and restarts it empty after `span`. Does nothing while
+    /// another site is being refilled or is given up, because records could then be lost.
     fn destroy_site(&mut self, member: BrokerId, span: Duration) {
         let given_up = self.controller.image().given_up_rack();
         let rack = self.plan.rack_of(member);
         if given_up.is_some_and(|(other, _)| Some(other) != rack.as_deref())
-            || self.nodes.values().any(|node| !node.lost.is_empty())
+            || self.is_another_site_refilling(member)
         {
             return;
         }
@@ -91,8 +100,7 @@ impl World {
     /// Gives up the site of `member`, unless another site has lost records, which would then be in
     /// neither.
     pub(super) fn give_up_site(&mut self, member: BrokerId) {
-        let (_, outside) = self.site_of(member);
-        if self.rough && outside.iter().any(|id| !self.nodes[id].lost.is_empty()) {
+        if self.rough && self.is_another_site_refilling(member) {
             return;
         }
         let rack = self.plan.rack_of(member).unwrap_or_default();
