@@ -564,7 +564,7 @@ mod tests {
             "topics epochs payments --partition 2",
             "topics replicate --all",
             "topics replicate --all --per-rack 2 --throttle 1000000",
-            "topics replicate payments orders --per-rack 2",
+            "topics replicate payments orders --per-rack 2 --yes",
             "racks list",
             "racks give-up b --dry-run",
             "racks give-up b --yes -o json",

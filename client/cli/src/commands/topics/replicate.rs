@@ -2,7 +2,8 @@
 //! the topics' `min.insync.replicas`.
 //!
 //! Invariant: the minimum rises only once the new replicas are in sync, so no write is refused.
-//! Repeating the command finishes an interrupted run.
+//! The command asks before it lowers a partition's number of replicas. Repeating the command
+//! finishes an interrupted run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -20,8 +21,9 @@ use kuorum_metadata::image::configs::{
 use reqwest::Method;
 
 use crate::admin::{Admin, percent_encoded};
+use crate::commands::status;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, counted, json, note, print_line};
+use crate::output::{Output, confirm, counted, json, note, print_line};
 
 const MIN_ISR: &str = "min.insync.replicas";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,6 +34,8 @@ const TOPICS_PER_REQUEST: usize = 1_000;
 /// How many partitions move at a time. The controllers refuse a request with more than 10,000
 /// changes, and a throttled move takes three.
 const PARTITIONS_PER_ROUND: usize = 1_000;
+/// The maximum number of topics named in a warning.
+const NAMED: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("which").required(true).args(["names", "all"])))]
@@ -45,12 +49,15 @@ pub(crate) struct Replicate {
     #[arg(long, default_value_t = 3)]
     replication_factor: usize,
     /// Instead of --replication-factor, give each partition exactly this many replicas in every
-    /// rack. Replicas beyond that number are removed
+    /// rack. Replicas beyond that number are removed. Asks first if a partition ends up with fewer
     #[arg(long, value_name = "N", conflicts_with = "replication_factor")]
     per_rack: Option<NonZeroUsize>,
     /// Replication throttle in bytes per second, per broker and direction
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     throttle: Option<i64>,
+    /// Skip the confirmation prompt when partitions get fewer replicas than they have
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Replicate {
@@ -60,6 +67,7 @@ impl Replicate {
             true => Vec::from_iter(topic_names(admin).await?),
             false => self.names.clone(),
         };
+        self.confirm_reduction(admin, factor).await?;
         let (mut existing, mut missing) = (Vec::new(), BTreeSet::new());
         for name in &names {
             if is_internal_topic(name) && !exists(admin, name).await? {
@@ -117,6 +125,26 @@ impl Replicate {
             )),
             racks => Ok(racks.saturating_mul(per_rack.get())),
         }
+    }
+
+    /// Warns and asks if a partition has more than the `factor` replicas that `--per-rack` gives it.
+    async fn confirm_reduction(&self, admin: &Admin, factor: usize) -> Result<(), Failure> {
+        if self.per_rack.is_none() {
+            return Ok(());
+        }
+        let mut topics: Vec<Topic> = admin.list("/topics").await?;
+        topics.retain(|topic| self.all || self.names.contains(&topic.name));
+        // Internal topics come last, so that the warning names the user's own topics first.
+        topics.sort_by_key(|topic| topic.internal);
+        let replicas = Vec::from_iter(topics.iter().map(|topic| {
+            let most = topic.most_replicas.unwrap_or(topic.replication_factor);
+            (topic.name.as_str(), most)
+        }));
+        let Some(warning) = reduction_warning(&replicas, factor) else {
+            return Ok(());
+        };
+        note(&warning);
+        confirm("Replicas will be removed.", self.yes)
     }
 
     /// With `--all`, removes the topics that have been deleted since the command began.
@@ -260,6 +288,19 @@ async fn topic_names(admin: &Admin) -> Result<BTreeSet<String>, Failure> {
     Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
+/// Returns a warning if any of `topics` has more than `factor` replicas. Each topic comes with the
+/// highest replica count of its partitions.
+fn reduction_warning(topics: &[(&str, usize)], factor: usize) -> Option<String> {
+    let reduced = topics.iter().filter(|(_, most)| *most > factor);
+    let names = Vec::from_iter(reduced.map(|(name, most)| format!("{name} ({most} now)")));
+    (!names.is_empty()).then(|| {
+        format!(
+            "warning: these topics will have only {factor} replicas of each partition: {}",
+            status::sample(&names[..names.len().min(NAMED)], names.len())
+        )
+    })
+}
+
 /// Describes a round of reassignments that has just started.
 fn progress(items: &[PlannedReassignment]) -> String {
     let partitions = counted(items.len() as u64, "partition", "partitions");
@@ -299,6 +340,20 @@ mod tests {
     use kuorum_admin_api::ConfigSource;
 
     use super::*;
+
+    #[test]
+    fn only_topics_that_lose_replicas_are_warned_of() {
+        let topics = [("payments", 4), ("logs", 3)];
+        for (factor, expected) in [
+            (4, None),
+            (3, Some("payments (4 now)")),
+            (2, Some("payments (4 now), logs (3 now)")),
+        ] {
+            let text = reduction_warning(&topics, factor);
+            let names = text.as_deref().and_then(|text| text.rsplit(": ").next());
+            assert_eq!(names, expected, "{text:?}");
+        }
+    }
 
     #[test]
     fn only_defaults_below_the_new_factor_are_named() {
