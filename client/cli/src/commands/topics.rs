@@ -50,7 +50,7 @@ enum Action {
     Describe(Describe),
     /// Show a partition's leader epochs: leader, offsets, start time and cause
     Epochs(Epochs),
-    /// Add replicas to topics, or spread them over the racks. With three or more, also raise min.insync.replicas to 2
+    /// Raise topics' number of replicas, or set it for each rack, which can remove replicas. With three or more, also raise min.insync.replicas to 2
     Replicate(replicate::Replicate),
     /// Delete topics with all their records
     Delete(Delete),
@@ -608,16 +608,19 @@ fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
         let value = or_dash(entry.value.as_ref());
         format!("{} = {value}  ({})", entry.name, source(entry.source))
     };
-    let always = ALWAYS_SHOWN
+    let is_set = |entry: &&ConfigEntry| entry.source != ConfigSource::Default;
+    let racks = configs.iter().find(|entry| entry.name == MIN_INSYNC_RACKS);
+    let durability = ALWAYS_SHOWN
         .iter()
         .filter_map(|name| configs.iter().find(|entry| entry.name == *name))
+        .chain(racks.filter(is_set))
         .map(line);
     let survival = surviving(configs, replicas)
         .map(|survives| format!("an acknowledged record (acks=all) survives {survives}"));
-    let others = configs.iter().filter(|entry| {
-        entry.source != ConfigSource::Default && !ALWAYS_SHOWN.contains(&entry.name.as_str())
+    let others = configs.iter().filter(is_set).filter(|entry| {
+        entry.name != MIN_INSYNC_RACKS && !ALWAYS_SHOWN.contains(&entry.name.as_str())
     });
-    always.chain(survival).chain(others.map(line)).collect()
+    durability.chain(survival).chain(others.map(line)).collect()
 }
 
 /// Describes which broker failures a record written with `acks=all` survives. `replicas` is the
