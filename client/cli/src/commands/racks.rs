@@ -1,6 +1,6 @@
 //! `kuorum racks`: lists racks, gives up a rack that is lost, and confirms a broker's new rack.
 //!
-//! Invariant: `give-up` shows its effect and asks before it changes anything.
+//! Invariant: without `--yes`, `give-up` shows its effect and asks before it changes anything.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -26,7 +26,7 @@ pub(crate) enum Racks {
     ///
     /// This fences the rack's brokers, and lets the other racks acknowledge records without it. The
     /// brokers may return as followers. Each partition needs the rack again once a replica there is
-    /// in sync.
+    /// in sync. Exits 4 if partitions stay without a leader or below their minimum.
     GiveUp(GiveUp),
     /// Confirm that a broker has moved to another rack, so that it counts for min.insync.racks
     Confirm {
@@ -136,15 +136,16 @@ impl GiveUp {
                 .send::<RackGivenUp>(Method::POST, &path, &request)
                 .await
         };
-        let mut effect = send(true).await?;
         if !self.dry_run {
-            for line in describe(&effect) {
-                note(&visible(&line));
+            if !self.yes {
+                for line in describe(&send(true).await?) {
+                    note(&visible(&line));
+                }
+                confirm(&format!("Rack {} will be given up.", self.rack), false)?;
             }
-            confirm(&format!("Rack {} will be given up.", self.rack), self.yes)?;
             fail_on_closed_pipe();
-            effect = send(false).await?;
         }
+        let effect = send(self.dry_run).await?;
         match output {
             Output::Json => json(&effect)?,
             Output::Table => (describe(&effect).iter()).try_for_each(|line| print_line(line))?,
@@ -152,8 +153,29 @@ impl GiveUp {
         if effect.dry_run {
             note("nothing was changed");
         }
-        Ok(())
+        outcome(&effect)
     }
+}
+
+/// Fails with the next steps if the rack has been given up, but some partitions still refuse writes.
+fn outcome(effect: &RackGivenUp) -> Result<(), Failure> {
+    let mut steps = Vec::new();
+    if effect.leaderless.count > 0 {
+        steps.push("For the partitions without a leader, bring a replica back.");
+    }
+    if effect.under_min_isr.count > 0 {
+        steps.push(
+            "For the partitions below their minimum, bring replicas back, or lower \
+             min.insync.replicas (or min.insync.racks, if too few racks are left).",
+        );
+    }
+    if effect.dry_run || steps.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::partial(format!(
+        "some partitions still refuse writes. {} `kuorum status` shows the details",
+        steps.join(" ")
+    )))
 }
 
 /// Describes what giving up a rack would do or, unless `effect` is of a dry run, what it has done.
@@ -161,13 +183,13 @@ fn describe(effect: &RackGivenUp) -> Vec<String> {
     let rack = &effect.rack;
     let mut lines = Vec::new();
     lines.push(match &effect.fenced_brokers[..] {
-        [] => "fenced: no further broker".to_owned(),
+        [] => "its brokers are already fenced".to_owned(),
         brokers => format!("fenced: {}", named("broker", brokers)),
     });
     if !effect.running_brokers.is_empty() {
         lines.push(format!(
-            "warning: the controllers still hear from {}, so rack {rack} is not lost. A running \
-             broker rejoins as a follower, which ends the waivers",
+            "warning: the controllers still hear from {}, so rack {rack} is not lost. Running \
+             brokers rejoin after five seconds if they can keep up, which ends the waivers",
             named("broker", &effect.running_brokers)
         ));
     }
@@ -175,7 +197,7 @@ fn describe(effect: &RackGivenUp) -> Vec<String> {
         0 => format!("waived: nothing, as no partition needs rack {rack} for min.insync.racks"),
         count => format!(
             "waived: {}. Until rack {rack} is in sync again, their new records are acknowledged \
-             in the remaining racks only, and are lost if those racks are",
+             in the remaining racks only, and would be lost with those racks",
             partitions(count)
         ),
     });
@@ -222,6 +244,7 @@ fn named<T: ToString>(role: &str, ids: &[T]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::Exit;
 
     #[test]
     fn the_effect_of_giving_up_a_rack_is_described() {
@@ -252,7 +275,7 @@ mod tests {
         };
         let waived = "waived: 53 partitions. Until rack b is in sync again";
         for (effect, expected) in [
-            (lost, &["rack b is given up", "no further", waived][..]),
+            (lost, &["rack b is given up", "already fenced", waived][..]),
             (
                 running,
                 &[
@@ -267,7 +290,7 @@ mod tests {
                 incomplete,
                 &[
                     "is given up",
-                    "no further",
+                    "already fenced",
                     waived,
                     "without a leader: logs-0 and 2 more",
                     "refusing acks=all: 2 partitions",
@@ -275,7 +298,7 @@ mod tests {
             ),
             (
                 unneeded,
-                &["needed no waiver", "no further", "waived: nothing"],
+                &["needed no waiver", "already fenced", "waived: nothing"],
             ),
         ] {
             let lines = describe(&effect);
@@ -283,6 +306,29 @@ mod tests {
             for (line, words) in lines.iter().zip(expected) {
                 assert!(line.contains(words), "{words:?} is not in {line:?}");
             }
+        }
+    }
+
+    #[test]
+    fn giving_up_is_partial_while_partitions_refuse_writes() {
+        let of = |count| PartitionSample {
+            count,
+            sample: Vec::new(),
+        };
+        for (leaderless, under_min_isr, dry_run, expected) in [
+            (0, 0, false, None),
+            (1, 0, false, Some(Exit::Partial)),
+            (0, 1, false, Some(Exit::Partial)),
+            (1, 1, true, None),
+        ] {
+            let effect = RackGivenUp {
+                leaderless: of(leaderless),
+                under_min_isr: of(under_min_isr),
+                dry_run,
+                ..RackGivenUp::default()
+            };
+            let exit = outcome(&effect).err().map(|failure| failure.exit);
+            assert_eq!(exit, expected, "{effect:?}");
         }
     }
 
