@@ -10,11 +10,13 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
 use kuorum_admin_api::{
-    ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, RetentionPreview, Topic,
+    ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, Health, RetentionPreview, Topic,
 };
+use kuorum_metadata::health::HealthCode;
+use kuorum_metadata::image::MIN_INSYNC_RACKS;
 use reqwest::Method;
 
-use super::topics;
+use super::{status, topics};
 use crate::Global;
 use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
@@ -151,6 +153,12 @@ impl Configs {
                 _ => None,
             };
             topics::note_of_settings(&patch.set, replicas);
+            if entity == Entity::ClusterDefault
+                && requires_racks(&patch)
+                && let Some(warning) = backend.too_few_racks_warning().await
+            {
+                note(&warning);
+            }
             let done = if self.dry_run {
                 "could be changed"
             } else {
@@ -248,6 +256,13 @@ impl Configs {
     }
 }
 
+/// Whether `patch` really sets `min.insync.racks` above 1.
+fn requires_racks(patch: &ConfigPatch) -> bool {
+    let value = patch.set.get(MIN_INSYNC_RACKS);
+    let racks = value.and_then(|value| value.trim().parse::<usize>().ok());
+    !patch.dry_run && racks.is_some_and(|racks| racks > 1)
+}
+
 /// Where config requests are sent.
 enum Backend {
     Controllers(Box<Admin>),
@@ -285,6 +300,22 @@ impl Backend {
         let path = format!("/topics/{}", percent_encoded(topic));
         let topic: Topic = admin.get_now(&path).await.ok()?;
         Some(topic.most_replicas.unwrap_or(topic.replication_factor))
+    }
+
+    /// Names the topics whose replicas are in too few racks. Returns `None` if there are none, if
+    /// this command is not using the admin API, or if the request fails.
+    async fn too_few_racks_warning(&self) -> Option<String> {
+        let Self::Controllers(admin) = self else {
+            return None;
+        };
+        let health: Health = admin.get_now("/cluster/health").await.ok()?;
+        let code = HealthCode::TopicsTooFewRacks.name();
+        let reason = health.reasons.iter().find(|reason| reason.code == code)?;
+        Some(format!(
+            "warning: these topics now refuse writes with acks=all ({code}): {}\n  {}",
+            status::sample(&reason.sample, reason.count),
+            reason.cure
+        ))
     }
 
     async fn describe(&self, entity: &Entity) -> Result<Vec<ConfigEntry>, Failure> {
