@@ -6,6 +6,7 @@ use kuorum_metadata::{MetadataImage, TopicImage};
 
 use super::Context;
 use super::finding::{Finding, Item};
+use super::racks::notes::broker_racks;
 
 /// With these, a partition loses no record and stays writable when one node fails.
 const REPLICAS: usize = 3;
@@ -16,10 +17,24 @@ pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
+    // A topic that needs both of two racks gets other advice, because three replicas would leave it
+    // with only one in one of the racks.
+    let has_two_racks = broker_racks(image).len() == 2;
+    let (in_both_racks, others): (Vec<&TopicImage>, Vec<&TopicImage>) = image
+        .topics()
+        .map(|topic| &**topic)
+        .partition(|topic| has_two_racks && image.min_insync_racks(&topic.name) > 1);
+    let mut all = findings_of(image, &others, false);
+    all.extend(findings_of(image, &in_both_racks, true));
+    all
+}
+
+/// Checks `topics`. With `per_rack`, the remedies advise two replicas in each rack.
+fn findings_of(image: &MetadataImage, topics: &[&TopicImage], per_rack: bool) -> Vec<Finding> {
     let brokers = image.brokers().filter(|it| !it.decommissioning).count();
     let possible = brokers.min(REPLICAS);
     let (mut internal, mut weak, mut single) = (Vec::new(), Vec::new(), Vec::new());
-    for topic in image.topics() {
+    for &topic in topics {
         let factors = || topic.partitions.values().map(|it| it.replication_factor());
         let fewest = factors().min().unwrap_or(REPLICAS);
         if is_internal_topic(&topic.name) && fewest < possible {
@@ -31,9 +46,26 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
             single.push(Item::topic(&topic.name));
         }
     }
+    let mut weak = Finding::new(HealthCode::TopicsWeakDurability, weak);
+    if per_rack {
+        weak = weak.remedy(
+            "give the topics two replicas in each rack, min.insync.replicas=2 and \
+             unclean.leader.election.enable=false. With at least 2 brokers in each rack, `kuorum \
+             topics replicate TOPIC --per-rack 2` adds the replicas",
+        );
+    }
+    let (action, option) = match per_rack {
+        true => (
+            "add replicas, with at least 2 brokers in each rack",
+            "--per-rack 2".to_owned(),
+        ),
+        false => ("add replicas", format!("--replication-factor {possible}")),
+    };
+    let unless_intended =
+        format!("unless that is intended, {action}: kuorum topics replicate TOPIC {option}");
     vec![
         Finding::new(HealthCode::InternalTopicsFewReplicas, internal)
-            .remedy("add replicas: ")
+            .remedy(format!("{action}: "))
             .advise(move |sample| {
                 let names: Vec<&str> = sample.iter().map(|it| it.command.as_str()).collect();
                 let names = if names.is_empty() {
@@ -41,13 +73,10 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
                 } else {
                     names.join(" ")
                 };
-                format!("kuorum topics replicate {names} --replication-factor {possible}")
+                format!("kuorum topics replicate {names} {option}")
             }),
-        Finding::new(HealthCode::TopicsWeakDurability, weak),
-        Finding::new(HealthCode::TopicsNotReplicated, single).remedy(format!(
-            "unless that is intended, add replicas: kuorum topics \
-                 replicate TOPIC --replication-factor {possible}"
-        )),
+        weak,
+        Finding::new(HealthCode::TopicsNotReplicated, single).remedy(unless_intended),
     ]
 }
 

@@ -54,7 +54,7 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
 }
 
 /// Returns the racks of the brokers that are not being decommissioned.
-fn broker_racks(image: &MetadataImage) -> BTreeSet<&str> {
+pub(in super::super) fn broker_racks(image: &MetadataImage) -> BTreeSet<&str> {
     let staying = image.brokers().filter(|broker| !broker.decommissioning);
     staying.filter_map(|it| it.confirmed_rack()).collect()
 }

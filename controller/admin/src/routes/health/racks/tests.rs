@@ -117,6 +117,8 @@ fn weak_protection_against_the_loss_of_a_rack_is_noted() {
     assert_rows(&[
         ("min=1", "", &[]),
         ("replicas=1 isr=1", "MIN_RACKS_CAPPED TOPICS_NOT_REPLICATED", &["t (1 replica(s), min.insync.racks=2)"]),
+        ("replicas=1 isr=1", "MIN_RACKS_CAPPED TOPICS_NOT_REPLICATED", &["TOPIC --per-rack 2", "!--replication-factor"]),
+        ("replicas=1 isr=1 default.min.insync.racks=1", "TOPICS_NOT_REPLICATED", &["--replication-factor 3"]),
         ("replicas=1,2,3 isr=1,2,3", one_rack, &["t (needs rack a)", "replicate --all --per-rack 2`", "!not created"]),
         ("replicas=1,2,3 isr=1,2,3 default.min.insync.racks=1", "", &[]),
         (
