@@ -50,6 +50,8 @@ async fn one_of_two_sites_cannot_stop_unless_it_is_given_up() {
     assert_eq!(check["brokers"], json!([3, 4]));
     let unknown = call(&cluster, "/racks/c/stop-check", Value::Null).await;
     assert_eq!(unknown.0, 404);
+    let problem = unknown.1.to_string();
+    assert!(problem.contains("the racks are a, b/2 x"), "{problem}");
 
     let give_up = format!("{B}/give-up");
     let before = ok(&cluster, "/events", Value::Null).await;

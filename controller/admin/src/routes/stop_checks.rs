@@ -1,7 +1,7 @@
 //! `GET /stop-checks`, `GET /stop-checks/{id}` and `GET /racks/{rack}/stop-check`: whether a node,
 //! or a whole rack, may stop now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Extension;
 use axum::extract::State;
@@ -101,7 +101,15 @@ pub(crate) async fn of_rack(
     });
     let brokers = Vec::from_iter(members.map(|broker| broker.id));
     if brokers.is_empty() && voters_in(Some(&rack)).is_empty() {
-        let detail = format!("no {} is known to be in rack {rack}", noun(query.role));
+        let of_brokers = image.brokers().filter_map(|it| it.rack.as_deref());
+        let mut known = BTreeSet::from_iter(of_brokers);
+        known.extend(voters.iter().filter_map(|it| it.rack));
+        let known = match known.is_empty() {
+            true => "none is known to have broker.rack".to_owned(),
+            false => format!("the racks are {}", Vec::from_iter(known).join(", ")),
+        };
+        let what = noun(query.role);
+        let detail = format!("no {what} is known to be in rack {rack}; {known}");
         return Err(ApiError::new(ProblemCode::NotFound, detail));
     }
     let (silent, impairments) = (admin.active.silent(), admin.active.impairments());
