@@ -208,19 +208,16 @@ pub(super) fn check_cancel(
 }
 
 /// Returns the record that must precede a broker's registration, if its rack changes while
-/// `min.insync.racks` relies on it, or changes back.
+/// `min.insync.racks` is in use, or changes back.
 pub(super) fn before_registration(
     image: &MetadataImage,
     request: &RegisterRequest,
 ) -> Option<MetadataRecord> {
     let known = image.broker(request.broker_id)?;
+    // A broker without replicas counts too, because it may get some at any time.
     let is_relied_on = || {
-        let mut topics = image.topics();
-        topics.any(|topic| {
-            let mut partitions = topic.partitions.values();
-            image.min_insync_racks(&topic.name) > 1
-                && partitions.any(|partition| partition.replicas.contains(&known.id))
-        })
+        let mut topics = image.topics().map(|topic| topic.name.as_str()).chain([""]);
+        topics.any(|topic| image.min_insync_racks(topic) > 1)
     };
     let rack = match &known.former_rack {
         Some(_) if known.former_rack == request.rack => None,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kuorum_metadata::Refusal;
 use kuorum_metadata::archive::{PendingRestore, RemoteLog};
 use kuorum_metadata::command::{CreateTopics, DeleteTopics, NewTopic, Outcome, TopicSelector};
-use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use kuorum_metadata::image::{MetadataImage, RACK_SETTINGS, TopicImage, is_internal_topic};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_metadata::restore::{OffsetsRestore, TopicRestore};
 use kuorum_protocol::error_code::ErrorCode;
@@ -208,17 +208,26 @@ fn create(
         let note = "it belonged to a mirror, and is restored as an ordinary topic";
         restore.notes.push(note.to_owned());
     }
-    let new = CreateTopics {
+    let new = |configs| CreateTopics {
         topics: vec![NewTopic {
             name: request.name.clone(),
             num_partitions: original.partitions.len() as i32,
             replication_factor: factor as i16,
             assignments: Vec::new(),
-            configs: Vec::new(),
+            configs,
         }],
         validate_only: false,
     };
-    let mut created = topics::create(image, &new, random);
+    // Placement needs the topic's rack settings. If this cluster cannot meet them, the topic is
+    // still restored, and the health report names it.
+    let of_racks = configs
+        .iter()
+        .filter(|(name, _)| RACK_SETTINGS.contains(&name.as_str()));
+    let of_racks = of_racks.map(|(name, value)| (name.clone(), Some(value.clone())));
+    let mut created = topics::create(image, &new(of_racks.collect()), random);
+    if !created.response[0].outcome.is_ok() {
+        created = topics::create(image, &new(Vec::new()), random);
+    }
     check(&created.response[0].outcome)?;
     // The settings are not validated again: together with today's defaults or a lifted retention
     // they may break a rule, and that must not prevent the restore.

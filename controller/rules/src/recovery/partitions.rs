@@ -216,6 +216,8 @@ impl PartitionPlan {
             last_known_elr: Some(Vec::new()),
             unfilled: Some(self.unfilled.clone()),
             last_unclean_epoch: Some(epoch),
+            // The waiver may have ended after the backup, and another rack may be lost by now.
+            waived_rack: known.waived_rack.is_some().then_some(None),
             ..PartitionChange::of(topic_id, self.index, partition_epoch, "cluster recovered")
         })
     }

@@ -251,6 +251,10 @@ fn a_broker_whose_rack_changes_counts_for_none_until_that_is_confirmed() {
     cluster.world.tick();
     assert_eq!(cluster.state("t"), "leader=1 epoch=0 isr=1,2 writable");
 
+    cluster.join(5, |request| request.rack = Some("a".to_owned()));
+    cluster.restart_in(5, Some("A"));
+    assert_eq!(cluster.world.image.confirmed_rack(BrokerId(5)), None);
+
     cluster.restart_in(2, Some("c"));
     cluster.restart_in(2, Some("b"));
     assert_eq!(cluster.world.image.confirmed_rack(BrokerId(2)), Some("b"));
