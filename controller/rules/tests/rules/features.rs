@@ -143,7 +143,7 @@ fn controllers(versions: &str) -> ControllerFeatures {
 
 #[test]
 fn a_new_cluster_starts_at_the_levels_that_all_controllers_support() {
-    for (versions, expected) in [("nnn", 5), ("non", 0), ("nn-", 0)] {
+    for (versions, expected) in [("nnn", 6), ("non", 0), ("nn-", 0)] {
         let records = features::initial_levels(&controllers(versions));
         let image = MetadataImage::from_records(0, &records);
         assert_eq!(image.feature("kuorum.version"), expected, "{versions}");
