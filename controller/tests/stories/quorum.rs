@@ -102,7 +102,7 @@ async fn a_new_cluster_has_the_highest_levels_and_keeps_them() {
     let Features { features } = response.json().await.unwrap();
     assert!(features.iter().any(|it| it.name == "kuorum.version"));
     assert!(features.iter().all(|it| it.level == it.max_level));
-    for (level, status) in [(5, 200), (4, 400), (6, 400)] {
+    for (level, status) in [(6, 200), (5, 400), (7, 400)] {
         let body = json!({ "levels": { "kuorum.version": level } });
         let response = cluster.client.patch(&url).json(&body).send().await;
         assert_eq!(response.unwrap().status(), status, "{level}");
