@@ -248,11 +248,13 @@ const OF_SITES: &[Row] = &[
         &["isr-join", "no-wedge"],
     ),
     (Mutation::ElrIgnoresRacks, 30, &["sites-survive"]),
-    (Mutation::CancelIgnoresRacks, 2_000, &["sites-survive"]),
     (Mutation::GivenUpRackStaysUnfenced, 30, &["no-wedge"]),
     (Mutation::WaivedRackRejoinsAtOnce, 200, &["no-wedge"]),
     (Mutation::BalancerIgnoresMinRacks, 300, &["sites-survive"]),
 ];
+
+/// The rules about racks that a `mutation_` test of the rules crate catches.
+const OF_RACK_RULES: [Mutation; 1] = [Mutation::CancelIgnoresRacks];
 
 /// Mutations that runs with a mirror must detect.
 const OF_MIRRORS: &[Row] = &[
@@ -672,6 +674,7 @@ fn every_rule_has_a_row() {
         .map(|(rule, ..)| *rule)
         .chain(OF_REPAIRS)
         .chain(OF_QUORUM)
+        .chain(OF_RACK_RULES)
         .chain(OF_CLOCKS)
         .chain(OF_PASSING_ERRORS.iter().copied())
         .chain(OF_ARCHIVE_FORMATS)

@@ -133,7 +133,7 @@ impl Cluster {
             partitions: vec![ReassignPartition {
                 topic: topic.to_owned(),
                 partition: 0,
-                replicas: Some(ids(replicas)),
+                replicas: (replicas != "cancel").then(|| ids(replicas)),
             }],
             ..Reassign::default()
         }));
