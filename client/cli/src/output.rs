@@ -225,6 +225,12 @@ pub(crate) fn confirm_with(prompt: &str, flag: &str) -> Result<(), Failure> {
     }
 }
 
+/// Formats node ids with their role, as in `broker 3` or `brokers 3,4`.
+pub(crate) fn named<T: ToString>(role: &str, ids: &[T]) -> String {
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    format!("{role}{plural} {}", list(ids))
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;

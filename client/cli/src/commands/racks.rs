@@ -7,12 +7,14 @@ use clap::{Args, Subcommand};
 use kuorum_admin_api::{Broker, ConfirmRack, GiveUpRack, PartitionSample, Rack, RackGivenUp};
 use reqwest::Method;
 
+use super::brokers::stop_check::note_voters_without_rack;
 use super::status;
 use crate::Global;
 use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
 use crate::output::{
-    Output, confirm, counted, fail_on_closed_pipe, json, list, note, print_line, table, visible,
+    Output, confirm, counted, fail_on_closed_pipe, json, list, named, note, print_line, table,
+    visible,
 };
 
 /// The maximum number of partitions listed in a message. The `-o json` output lists more.
@@ -101,13 +103,6 @@ fn show(racks: &kuorum_admin_api::Racks) -> Result<(), Failure> {
     }
     note_voters_without_rack(&racks.voters_without_rack);
     Ok(())
-}
-
-pub(super) fn note_voters_without_rack(voters: &[u64]) {
-    if !voters.is_empty() {
-        let voters = named("controller", voters);
-        note(&format!("not responding, or without broker.rack: {voters}"));
-    }
 }
 
 fn state(rack: &Rack) -> String {
@@ -233,12 +228,6 @@ fn summary(of: &PartitionSample) -> String {
 
 fn partitions(count: usize) -> String {
     counted(count as u64, "partition", "partitions")
-}
-
-/// Formats node ids with their role, as in `broker 3` or `brokers 3,4`.
-fn named<T: ToString>(role: &str, ids: &[T]) -> String {
-    let plural = if ids.len() == 1 { "" } else { "s" };
-    format!("{role}{plural} {}", list(ids))
 }
 
 #[cfg(test)]

@@ -7,9 +7,8 @@ use serde::Serialize;
 
 use crate::Global;
 use crate::admin::{Admin, percent_encoded};
-use crate::commands::racks::note_voters_without_rack;
 use crate::failure::Failure;
-use crate::output::{Output, fail_on_closed_pipe, json, print_line, visible};
+use crate::output::{Output, fail_on_closed_pipe, json, named, note, print_line, visible};
 
 /// The maximum number of partitions listed in a message. The `-o json` output lists more.
 const NAMED: usize = 20;
@@ -122,4 +121,11 @@ pub(crate) fn refusal(name: &str, obstacles: &[HealthReason]) -> String {
         lines.push(format!("  to fix: {}", obstacle.cure));
     }
     lines.join("\n")
+}
+
+pub(crate) fn note_voters_without_rack(voters: &[u64]) {
+    if !voters.is_empty() {
+        let voters = named("controller", voters);
+        note(&format!("not responding, or without broker.rack: {voters}"));
+    }
 }
