@@ -571,7 +571,10 @@ pub(super) fn rank(
         }
         None => eligibility,
     };
-    waivers::rank(image, partition, replica, rank)
+    match waivers::applies_to(image, partition, replica) {
+        true => rank.max(Eligibility::Unreachable),
+        false => rank,
+    }
 }
 
 /// Returns a function that gives the [`candidacy`] of any replica of the partition, based on the

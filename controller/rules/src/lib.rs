@@ -23,6 +23,7 @@ pub mod election;
 pub mod events;
 pub mod features;
 mod floor;
+pub mod give_up;
 pub mod handovers;
 mod hangs;
 pub mod heartbeats;
@@ -56,7 +57,7 @@ pub mod stalls;
 pub mod tick;
 pub mod topics;
 mod unverified;
-pub mod waivers;
+mod waivers;
 
 mod random;
 

@@ -29,7 +29,7 @@ use kuorum_rules::config_files::ConfigFiles;
 use kuorum_rules::handovers::{self, ELECTION_WAIT, PendingCommand};
 use kuorum_rules::heartbeats::{SessionId, Timings};
 use kuorum_rules::{
-    Decision, Heartbeats, activation, brokers, decide, isr, leaders, tick, waivers,
+    Decision, Heartbeats, activation, brokers, decide, give_up, isr, leaders, tick,
 };
 
 use super::plan::Plan;
@@ -466,7 +466,7 @@ impl Controller {
     /// Gives up a rack. Returns the number of partitions that waive it, or `None` if it is refused.
     pub(super) fn give_up(&mut self, rack: &str) -> Option<usize> {
         self.active?;
-        let decision = waivers::give_up(&self.image, &self.soft, rack).ok()?;
+        let decision = give_up::give_up(&self.image, &self.soft, rack).ok()?;
         Some(self.commit(decision).waived)
     }
 

@@ -3,7 +3,7 @@
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::BrokerId;
-use kuorum_rules::waivers::{self, GivenUp};
+use kuorum_rules::give_up::{self, GivenUp};
 use kuorum_rules::{Decision, racks};
 
 use super::Active;
@@ -21,7 +21,7 @@ impl Active {
         actor: Actor,
     ) -> Result<(GivenUp, Vec<BrokerId>), RpcError> {
         let decided = self.decide(|image, heartbeats, now, _| {
-            let Decision { records, response } = waivers::give_up(image, heartbeats, rack)?;
+            let Decision { records, response } = give_up::give_up(image, heartbeats, rack)?;
             let mut running = response.fenced.clone();
             running.retain(|id| {
                 heartbeats.eligibility(image, *id).is_electable()

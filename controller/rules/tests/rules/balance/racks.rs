@@ -2,7 +2,7 @@
 
 use kuorum_metadata::MinIsr;
 use kuorum_metadata::image::KUORUM_VERSION;
-use kuorum_rules::waivers::{self, GivenUp};
+use kuorum_rules::give_up::{self, GivenUp};
 use kuorum_rules::{racks, reassignment, restarts};
 
 use super::*;
@@ -30,7 +30,7 @@ impl Cluster {
     }
 
     fn give_up(&mut self, rack: &str) -> Result<GivenUp, String> {
-        let decision = waivers::give_up(&self.world.image, &self.world.soft, rack);
+        let decision = give_up::give_up(&self.world.image, &self.world.soft, rack);
         Ok(self
             .world
             .commit(decision.map_err(|refusal| refusal.message)?))
@@ -204,6 +204,32 @@ fn values_and_moves_that_cannot_meet_the_racks_are_refused() {
     assert!(cluster.state("one-rack").ends_with("waits"));
     cluster.set("topic.floor.min.insync.racks", "2");
     assert_eq!(cluster.set_on("t", MIN_RACKS, "1"), PolicyViolation);
+}
+
+#[test]
+fn a_move_is_not_cancelled_while_its_records_span_the_racks_only_with_a_new_replica() {
+    let mut cluster = Cluster::with_sites("aabbb");
+    cluster.topic("t", "1,2,3", 1, 1);
+    cluster.world.fence(5);
+    assert_eq!(cluster.reassign("t", "1,4,5"), ErrorCode::None);
+    cluster.catch_up();
+    cluster.world.fence(3);
+    assert_eq!(cluster.state("t"), "leader=1 epoch=0 isr=1,2,4 writable");
+    let refused = ErrorCode::InvalidReplicaAssignment;
+    assert_eq!(cluster.reassign("t", "cancel"), refused);
+
+    cluster.world.beat(3);
+    cluster.catch_up();
+    assert_eq!(cluster.reassign("t", "cancel"), ErrorCode::None);
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+#[ignore = "a mutation: `make sim-mutations` runs it"]
+fn mutation_of_the_rack_check_of_a_cancelled_move_is_caught() {
+    let rule = kuorum_mutations::Mutation::CancelIgnoresRacks;
+    let test = a_move_is_not_cancelled_while_its_records_span_the_racks_only_with_a_new_replica;
+    assert!(std::panic::catch_unwind(|| kuorum_mutations::without(Some(rule), test)).is_err());
 }
 
 #[test]
