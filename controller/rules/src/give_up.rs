@@ -12,9 +12,9 @@ use kuorum_metadata::image::{
 use kuorum_metadata::record::{MetadataRecord, PartitionChange};
 use kuorum_metadata::{MinIsr, MinRacks, Refusal};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_protocol::{BrokerId, PartitionIndex};
 
-use super::election::{self, ElectionConfig, Eligibility, Policy};
+use super::election::{self, ElectionConfig, Policy};
 use super::{Decision, Heartbeats, recovery};
 
 /// The effect of giving up a rack. Partitions are named by topic and index.
