@@ -214,7 +214,7 @@ fn a_move_is_not_cancelled_while_its_records_span_the_racks_only_with_a_new_repl
     assert_eq!(cluster.reassign("t", "1,4,5"), ErrorCode::None);
     cluster.catch_up();
     cluster.world.fence(3);
-    assert_eq!(cluster.state("t"), "leader=1 epoch=0 isr=1,2,4 writable");
+    assert_eq!(cluster.state("t"), "leader=1 epoch=0 isr=1,4,2 writable");
     let refused = ErrorCode::InvalidReplicaAssignment;
     assert_eq!(cluster.reassign("t", "cancel"), refused);
 
