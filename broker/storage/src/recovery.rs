@@ -8,7 +8,7 @@
 //!
 //! Invariant: before bytes that may include valid batches are truncated, they are saved in a
 //! separate file. The log start is the offset recorded before segments were deleted, and is not
-//! inferred from the segments that remain.
+//! inferred from the segments that remain. The files of a sound closed segment are not changed.
 
 use std::io;
 use std::ops::Range;

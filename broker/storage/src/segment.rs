@@ -427,8 +427,12 @@ impl<D: Dir> Segment<D> {
         self.size = position;
         self.next = next;
         self.needs_horizon_scan = position > 0;
-        self.offsets.truncate_to_size(position)?;
-        self.times.truncate(next)?;
+        let (offsets, times) = (
+            self.offsets.count_before(position)?,
+            self.times.count_before(next)?,
+        );
+        self.offsets.entries.rewind(offsets)?;
+        self.times.entries.rewind(times)?;
         self.learn_indexed_times();
         // A scan that starts in the middle of the file starts at a batch that had an index entry,
         // and rewinding has just removed that entry. Pretend that a huge number of bytes has been
@@ -437,9 +441,15 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Finishes a recovery scan by reading the first batch's timestamp, which the scan may have
-    /// skipped.
+    /// Finishes a recovery scan. Removes the index entries that the scan did not confirm, and reads
+    /// the first batch's timestamp, which the scan may have skipped.
     pub(crate) fn finish_walk(&mut self) -> io::Result<()> {
+        if self.times.entries.has_unconfirmed() {
+            // The remaining entry may be the one that sealing the segment added.
+            self.index_highest_time()?;
+        }
+        self.offsets.entries.drop_unconfirmed()?;
+        self.times.entries.drop_unconfirmed()?;
         let first = self.header_at(0)?;
         self.first_timestamp = first.and_then(|first| first.view().max_timestamp().known());
         Ok(())
@@ -488,12 +498,17 @@ impl<D: Dir> Segment<D> {
     /// Completes the indexes of a compacted segment. Even one without records gets a time entry,
     /// which an older copy of the log file would contradict.
     pub(crate) fn write_last_hints(&mut self) -> io::Result<()> {
-        if self.size > 0 {
-            let none = (Timestamp::NONE, self.next.plus(-1));
-            let (timestamp, offset) = self.max_timestamp.unwrap_or(none);
-            self.times.push(timestamp, offset)?;
-        }
+        self.index_highest_time()?;
         self.write_hints()
+    }
+
+    fn index_highest_time(&mut self) -> io::Result<()> {
+        let none = (Timestamp::NONE, self.next.plus(-1));
+        let (timestamp, offset) = self.max_timestamp.unwrap_or(none);
+        match self.size > 0 {
+            true => self.times.push(timestamp, offset),
+            false => Ok(()),
+        }
     }
 
     /// Writes the buffered index entries.
@@ -549,11 +564,18 @@ impl<D: Dir> Segment<D> {
         }
         self.log.set_len(self.size)?;
         self.log.sync_data()?;
-        self.offsets.truncate_to_size(self.size)?;
-        self.times.truncate(self.next)?;
+        self.truncate_indexes(self.size, self.next)?;
         self.step = FIRST_STEP;
         self.learn_timestamps()?;
         Ok(())
+    }
+
+    /// Removes the index entries from byte `position` on, where offset `next` starts.
+    pub(crate) fn truncate_indexes(&mut self, position: u64, next: Offset) -> io::Result<()> {
+        let offsets = self.offsets.count_before(position)?;
+        self.offsets.entries.truncate(offsets)?;
+        let times = self.times.count_before(next)?;
+        self.times.entries.truncate(times)
     }
 
     /// Copies the log file's batches to a new file, and makes the segment use the copy. Sockets

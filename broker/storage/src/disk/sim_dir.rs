@@ -148,6 +148,7 @@ struct Disk {
     fuse: Option<u64>,
     space: Option<Space>,
     syncs: u64,
+    changes: u64,
 }
 
 enum Node {
@@ -317,6 +318,7 @@ impl Disk {
 
     fn change(&mut self) -> io::Result<()> {
         self.attempt(Operation::Change)?;
+        self.changes += 1;
         self.count_change()
     }
 
@@ -459,6 +461,7 @@ impl SimDir {
             fuse: None,
             space: None,
             syncs: 0,
+            changes: 0,
         };
         Self {
             disk: Arc::new(Mutex::new(disk)),
@@ -631,6 +634,11 @@ impl SimDir {
     /// Returns the number of syncs so far, for tests of group commit.
     pub fn sync_count(&self) -> u64 {
         self.disk.lock().syncs
+    }
+
+    /// Returns the number of operations so far that changed a file or a directory.
+    pub fn change_count(&self) -> u64 {
+        self.disk.lock().changes
     }
 }
 

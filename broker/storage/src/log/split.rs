@@ -183,8 +183,7 @@ impl<D: Dir> Log<D> {
 /// Removes the segment's index entries from `end` on. Those entries refer to batches that move to
 /// the next segment, and older releases would treat them as corruption.
 fn shorten_indexes<D: Dir>(segment: &mut Segment<D>, end: Boundary) -> io::Result<()> {
-    segment.offsets.truncate_to_size(end.position)?;
-    segment.times.truncate(end.offset)?;
+    segment.truncate_indexes(end.position, end.offset)?;
     let [_, offsets, times] = segment.files();
     offsets.sync_data()?;
     times.sync_data()

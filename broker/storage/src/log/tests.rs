@@ -1904,6 +1904,77 @@ fn damage_in_a_flushed_segment_is_not_served() {
     assert!(log.read(Offset(20), end, 1, true).is_ok());
 }
 
+#[test]
+fn a_start_changes_no_sound_closed_segment() {
+    let timestamps: [fn(i64) -> i64; 4] = [|at| at, |_| 7, |at| 1_000 - at, |_| -1];
+    for (shape, timestamp) in timestamps.into_iter().enumerate() {
+        for (index_interval_bytes, clean) in [(0, true), (200, true), (200, false), (4_096, false)]
+        {
+            let changes_with = |batches: i64| {
+                let dir = SimDir::new(1);
+                let config = LogConfig {
+                    index_interval_bytes,
+                    ..small_segments()
+                };
+                let (mut log, _) = open(&dir, config, CheckpointedState::default());
+                for at in 0..batches {
+                    let mut builder = BatchBuilder::new(Codec::None);
+                    let value = vec![1; 20 + at as usize % 90];
+                    builder.append(Timestamp(timestamp(at)), None, Some(&value), &[]);
+                    append(&mut log, builder.build().to_vec());
+                }
+                let known = CheckpointedState {
+                    recovery_point: log.close().unwrap(),
+                    clean,
+                    ..CheckpointedState::default()
+                };
+                let before = dir.change_count();
+                // A broker opens its logs before it knows their topics' settings.
+                let (log, recovery) = open(&dir, LogConfig::default(), known);
+                assert_eq!(recovery.rebuilt, [""; 0]);
+                assert!(log.segments().len() as i64 > batches / 20);
+                dir.change_count() - before
+            };
+            let case = (shape, index_interval_bytes, clean);
+            assert_eq!([50, 500].map(changes_with), [0, 0], "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_start_corrects_the_end_of_a_closed_segments_index() {
+    for (extension, entry_size) in [("index", 8), ("timeindex", 12)] {
+        for fault in ["shortened", "changed", "repeated", "partial"] {
+            let dir = SimDir::new(1);
+            let mut log = fresh(&dir);
+            for at in 0..100 {
+                append(&mut log, builder(1, 50, 1, 1_000 + at).build().to_vec());
+            }
+            let known = CheckpointedState {
+                recovery_point: log.close().unwrap(),
+                clean: true,
+                ..CheckpointedState::default()
+            };
+            let (files, name) = (dir.subdirectory("t-0"), name(0, extension));
+            let sound = files.read_file(&name).unwrap().unwrap();
+            let (file, end) = (files.open(&name).unwrap(), sound.len() as u64);
+            match fault {
+                "shortened" => file.set_len(end - 2 * entry_size),
+                "changed" => file.write_at(&[sound[sound.len() - 1] ^ 1], end - 1),
+                "repeated" => file.write_at(&sound[..entry_size as usize], end),
+                _ => file.write_at(&[1; 3], end),
+            }
+            .unwrap();
+            drop(open(&dir, small_segments(), known));
+            let rebuilt = files.read_file(&name).unwrap().unwrap();
+            // Only a roll must add the time index's last entry.
+            let optional = if extension == "index" { 0 } else { 12 };
+            assert!(sound.starts_with(&rebuilt), "{name} {fault}");
+            assert!(rebuilt.len() + optional >= sound.len(), "{name} {fault}");
+        }
+    }
+}
+
 /// Every file other than the log files can be lost or zeroed.
 #[test]
 fn indexes_epochs_and_snapshots_are_rebuilt() {

@@ -68,7 +68,6 @@ impl<D: Dir> Recoverer<'_, D> {
             if let Some(top) = top.filter(|_| *base < self.known.cleaned) {
                 segment.may_be_stale =
                     segment.size > 0 && !is_as_compacted(&segment, top, indexed)?;
-                // The scan has removed the last entries from the files.
                 segment.write_last_hints()?;
             } else if top.is_some() {
                 // Nothing else writes a closed segment's rebuilt entries.

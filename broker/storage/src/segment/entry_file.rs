@@ -4,6 +4,7 @@
 //! verify the batch that an entry points to, and recovery rebuilds missing entries. A file that
 //! was deleted meanwhile reads as zeros and ignores writes.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -23,6 +24,9 @@ pub(crate) struct EntryFile<F, const N: usize> {
     written: u64,
     pending: Vec<[u8; N]>,
     last: Option<[u8; N]>,
+    /// The entries that are still in the file after a [rewind](Self::rewind), and that recovery has
+    /// not derived from the batches again yet.
+    unconfirmed: VecDeque<[u8; N]>,
 }
 
 impl<F: DirFile, const N: usize> EntryFile<F, N> {
@@ -34,6 +38,7 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
             written,
             pending: Vec::new(),
             last: None,
+            unconfirmed: VecDeque::new(),
         };
         entries.last = entries
             .len()
@@ -63,8 +68,16 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
     }
 
     pub(crate) fn push(&mut self, entry: [u8; N]) -> io::Result<()> {
-        self.pending.push(entry);
         self.last = Some(entry);
+        match self.unconfirmed.pop_front() {
+            Some(stored) if stored == entry => {
+                self.written += 1;
+                return Ok(());
+            }
+            Some(_) => self.drop_unconfirmed()?,
+            None => {}
+        }
+        self.pending.push(entry);
         if self.pending.len() >= PENDING_ENTRIES {
             self.write_pending()?;
         }
@@ -122,6 +135,40 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
             true => self.truncate(0),
             false => Ok(()),
         }
+    }
+
+    /// Like [`Self::truncate`] for a file that was just opened, but leaves the file unchanged for as
+    /// long as the same entries are pushed again. Call [`Self::drop_unconfirmed`] after the last one.
+    pub(crate) fn rewind(&mut self, count: u64) -> io::Result<()> {
+        if count >= self.written {
+            return Ok(());
+        }
+        let mut later = vec![[0; N]; (self.written - count) as usize];
+        let read = self
+            .file
+            .read_full_at(later.as_flattened_mut(), count * N as u64);
+        ignore_missing(read.map(drop))?;
+        let last = count.checked_sub(1).map(|at| self.get(at)).transpose()?;
+        if self.file.has_failed_reads() {
+            // A failed read returns filler bytes, which must not count as entries.
+            return self.truncate(0);
+        }
+        (self.written, self.last, self.unconfirmed) = (count, last, later.into());
+        Ok(())
+    }
+
+    pub(crate) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Removes from the file whatever follows the written entries.
+    pub(crate) fn drop_unconfirmed(&mut self) -> io::Result<()> {
+        self.unconfirmed = VecDeque::new();
+        let size = self.written * N as u64;
+        ignore_missing(self.file.len().and_then(|len| match len > size {
+            true => self.file.set_len(size),
+            false => Ok(()),
+        }))
     }
 
     /// Returns whether `rises` holds for every pair of adjacent entries. Reads the whole file.

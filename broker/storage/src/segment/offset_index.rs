@@ -134,11 +134,9 @@ impl<F: DirFile> OffsetIndex<F> {
         self.entries.push(entry)
     }
 
-    /// Keeps the entries of batches that begin before `size`.
-    pub(crate) fn truncate_to_size(&mut self, size: u64) -> io::Result<()> {
-        let count = self
-            .entries
-            .partition_point(|entry| u64::from(position(entry)) < size)?;
-        self.entries.truncate(count)
+    /// Returns the number of entries whose batches begin before byte `size`.
+    pub(crate) fn count_before(&self, size: u64) -> io::Result<u64> {
+        self.entries
+            .partition_point(|entry| u64::from(position(entry)) < size)
     }
 }

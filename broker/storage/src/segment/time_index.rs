@@ -72,9 +72,7 @@ impl<F: DirFile> TimeIndex<F> {
 
     /// Returns the last entry below `offset` and the entry after it, if they exist.
     pub(crate) fn around(&self, offset: Offset) -> io::Result<Vec<(Timestamp, Offset)>> {
-        let after = self
-            .entries
-            .partition_point(|entry| self.point(entry).1 < offset)?;
+        let after = self.count_before(offset)?;
         let both = after.saturating_sub(1)..self.entries.len().min(after + 1);
         both.map(|at| Ok(self.point(&self.entries.get(at)?)))
             .collect()
@@ -98,11 +96,9 @@ impl<F: DirFile> TimeIndex<F> {
         self.entries.push(entry)
     }
 
-    /// Keeps the entries of offsets below `end`.
-    pub(crate) fn truncate(&mut self, end: Offset) -> io::Result<()> {
-        let count = self
-            .entries
-            .partition_point(|entry| self.base.plus(i64::from(relative(entry))) < end)?;
-        self.entries.truncate(count)
+    /// Returns the number of entries whose offsets are below `end`.
+    pub(crate) fn count_before(&self, end: Offset) -> io::Result<u64> {
+        self.entries
+            .partition_point(|entry| self.point(entry).1 < end)
     }
 }
