@@ -30,6 +30,9 @@ const UNUSED_ROUNDS: u8 = 12;
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
 const EVICTION_BATCH: usize = 16;
+/// An open passes at most this many idle files that cannot be closed, so that its cost does not
+/// depend on the size of the cache.
+const MAX_PASSED: usize = 64;
 
 /// The descriptor cache. It can exceed its limit while files are unsynced, retired or in use.
 #[derive(Debug)]
@@ -133,7 +136,7 @@ impl OpenFiles {
         let unsynced = {
             let mut ring = self.ring.lock();
             let all = ring.slots.len();
-            ring.sweep(all, usize::MAX, UNUSED_ROUNDS)
+            ring.sweep(all, usize::MAX, usize::MAX, UNUSED_ROUNDS)
         };
         for file in unsynced.unsynced.iter().take(SYNCS_PER_ROUND) {
             self.sync_and_close(file);
@@ -168,7 +171,7 @@ impl OpenFiles {
     }
 
     fn evict_idle(&self) {
-        let found = {
+        let (found, excess) = {
             let mut ring = self.ring.lock();
             let excess = (ring.len() + 1).saturating_sub(self.limit);
             if excess == 0 {
@@ -177,9 +180,12 @@ impl OpenFiles {
             // Go around the list of open files twice. The first pass may find that every file was
             // recently used, and then only marks them as idle.
             let steps = 2 * ring.slots.len();
-            ring.sweep(steps, excess, 1)
+            (ring.sweep(steps, excess, MAX_PASSED, 1), excess)
         };
+        // Wait for a sync only after so many opens have closed nothing that their scans have gone
+        // around the whole list.
         if found.closed.is_empty()
+            && excess > self.limit / MAX_PASSED
             && let Some(file) = found.unsynced.first()
         {
             self.sync_and_close(file);
@@ -217,7 +223,7 @@ impl OpenFiles {
         let found = {
             let mut ring = self.ring.lock();
             let all = ring.slots.len();
-            ring.sweep(all, EVICTION_BATCH, 0)
+            ring.sweep(all, EVICTION_BATCH, usize::MAX, 0)
         };
         // If no synced file could be closed, sync some unsynced files and close them. This cannot
         // be left to the usual flushes, because they may be waiting for a descriptor themselves.
@@ -257,11 +263,12 @@ impl Ring {
     }
 
     /// Visits the next `steps` slots of the circular list, and closes up to `max_closed` files that
-    /// have not been used during the last `rounds` visits.
-    fn sweep(&mut self, steps: usize, max_closed: usize, rounds: u8) -> Found {
-        let mut found = Found::default();
+    /// have not been used during the last `rounds` visits. Stops early after `max_passed` such files
+    /// that cannot be closed.
+    fn sweep(&mut self, steps: usize, max_closed: usize, max_passed: usize, rounds: u8) -> Found {
+        let (mut found, mut idle_files) = (Found::default(), 0);
         for _ in 0..steps {
-            if found.closed.len() >= max_closed {
+            if found.closed.len() >= max_closed || idle_files - found.closed.len() >= max_passed {
                 break;
             }
             self.cursor = (self.cursor + 1) % self.slots.len();
@@ -270,6 +277,7 @@ impl Ring {
             };
             let idle = file.idle.load(Ordering::Relaxed);
             file.idle.store(idle.saturating_add(1), Ordering::Relaxed);
+            idle_files += usize::from(idle >= rounds);
             if idle < rounds || file.lost.load(Ordering::Relaxed) != 0 {
                 continue;
             }

@@ -96,6 +96,27 @@ fn nothing_loses_its_descriptor_before_it_is_synced() {
 }
 
 #[test]
+fn an_open_does_not_scan_a_whole_cache_of_unsynced_files() {
+    let limit = 3 * MAX_PASSED;
+    let world = World::new(limit);
+    let create = |number: usize| {
+        let file = world.create(&number.to_string());
+        write(&file, "x").unwrap();
+        file
+    };
+    let mut files: Vec<CachedFile> = (0..=limit).map(create).collect();
+    // Each visit of a scan raises a file's idle count.
+    let visits = |files: &[CachedFile]| -> usize {
+        let idle = |file: &CachedFile| usize::from(file.shared.idle.load(Ordering::Relaxed));
+        files.iter().map(idle).sum()
+    };
+    let before = visits(&files);
+    files.extend((limit + 1..limit + 21).map(create));
+    assert!(visits(&files) - before <= 20 * (MAX_PASSED + 2));
+    assert_eq!(world.files.len(), limit + limit / MAX_PASSED);
+}
+
+#[test]
 fn a_sync_that_failed_is_told_again_and_the_file_stays_open() {
     let world = World::new(1);
     // This file accepts every write and fails every sync.
