@@ -21,6 +21,11 @@ const WRITE_SNAPSHOT: &str = "write a snapshot";
 
 /// A producer snapshot is due once recovery would have to replay this much of a log.
 const SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
+/// A snapshot of up to this size costs little more than its sync.
+const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
+/// A larger snapshot waits until the log has grown by this multiple of its size, which bounds the
+/// snapshots' share of the writes.
+const GROWTH_PER_SNAPSHOT: u64 = 16;
 
 impl<D: Dir> Log<D> {
     /// Plans a [job](Self::next_job) that writes the leader epochs if they have changed, so that
@@ -55,10 +60,14 @@ impl<D: Dir> Log<D> {
 
     /// If a producer snapshot is due, returns the bytes of replay that it would save. A log that
     /// has grown is due once per `interval`, at a time that depends on its path, so that logs take
-    /// turns.
+    /// turns. A log with many producers is due less often.
     pub fn snapshot_due(&mut self, now: Monotonic, interval: Duration) -> Option<u64> {
         let producers = &mut self.producers;
         let bytes = producers.replay_bytes;
+        let size = producers.snapshot_bytes;
+        if size > SMALL_SNAPSHOT_BYTES && bytes < size * GROWTH_PER_SNAPSHOT {
+            return None;
+        }
         if bytes > 0 && producers.due_at.is_none() {
             let phase = crc32c(self.dir.path().as_bytes());
             producers.due_at = Some(next_slot(now, interval, phase));

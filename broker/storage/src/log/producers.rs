@@ -33,6 +33,8 @@ pub(crate) struct Producers {
     pub(crate) snapshot_at: Option<Offset>,
     /// The size of the batches after the newest snapshot.
     pub(super) replay_bytes: u64,
+    /// The size of the newest snapshot, or 0 if another one is required whatever it costs.
+    pub(super) snapshot_bytes: u64,
     /// When the next snapshot is due, if one is scheduled.
     pub(super) due_at: Option<Monotonic>,
     /// The aborted transaction index files that existed when the loaded snapshot was written, by
@@ -72,12 +74,14 @@ impl Producers {
     pub(crate) fn from_snapshots<D: Dir>(dir: &D, end: Offset, now: Timestamp) -> io::Result<Self> {
         for at in snapshots(dir)?.into_iter().rev().filter(|at| *at <= end) {
             let file = file_name(at, SNAPSHOT);
-            match ProducerStates::decode(&dir.read_file(&file)?.unwrap_or_default(), now) {
+            let bytes = dir.read_file(&file)?.unwrap_or_default();
+            match ProducerStates::decode(&bytes, now) {
                 Ok((states, indexes, checksums)) => {
                     let snapshot_at = Some(at);
                     return Ok(Self {
                         states,
                         snapshot_at,
+                        snapshot_bytes: bytes.len() as u64,
                         indexes,
                         checksums,
                         ..Self::default()
@@ -114,17 +118,19 @@ impl Producers {
         }
         let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         unsynced.add_files([create_snapshot(dir, end, &bytes)?]);
-        self.note_snapshot(end);
+        self.note_snapshot(end, &bytes);
         Ok(())
     }
 
-    fn note_snapshot(&mut self, at: Offset) {
+    fn note_snapshot(&mut self, at: Offset, contents: &[u8]) {
         (self.snapshot_at, self.replay_bytes, self.due_at) = (Some(at), 0, None);
+        self.snapshot_bytes = contents.len() as u64;
     }
 
     /// Makes a snapshot due at once, even if the log has not grown.
     pub(super) fn require_snapshot(&mut self) {
         (self.snapshot_at, self.due_at) = (None, Some(Monotonic::default()));
+        self.snapshot_bytes = 0;
     }
 
     /// Like [`Self::write`], but returns the contents for the caller to write without the log's
@@ -137,8 +143,9 @@ impl Producers {
         if self.snapshot_at == Some(end) || self.states.incomplete_from.is_some() {
             return None;
         }
-        self.note_snapshot(end);
-        Some(self.states.encode(&aborted.bases(), &aborted.checksums()))
+        let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
+        self.note_snapshot(end, &bytes);
+        Some(bytes)
     }
 
     /// Requires a new snapshot, unless the loaded one has the current checksums.
@@ -160,7 +167,7 @@ impl Producers {
         let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)?;
         self.checksums = aborted.checksums();
-        self.note_snapshot(end);
+        self.note_snapshot(end, &bytes);
         Ok(())
     }
 }

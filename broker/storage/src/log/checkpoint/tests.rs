@@ -113,6 +113,35 @@ fn a_snapshot_is_due_early_after_many_bytes() {
 }
 
 #[test]
+fn the_snapshots_of_many_producers_are_a_small_share_of_the_writes() {
+    let dir = SimDir::new(1);
+    let (mut log, _) = open(&dir, 0, Offset::ZERO);
+    for id in 0..2_000 {
+        let first = batch(10).producer(ProducerId(id), ProducerEpoch(0), Sequence(0));
+        append(&mut log, first);
+    }
+    flush(&mut log);
+    log.prepare_checkpoint().unwrap();
+    let size = log.producers.snapshot_bytes;
+    assert!(size > SMALL_SNAPSHOT_BYTES, "{size}");
+
+    // Each round takes a whole interval, and the log remembers the size across a restart.
+    dir.crash();
+    (log, _) = open(&dir, 0, Offset(2_000));
+    let (start, mut snapshots) = (log.size_bytes(), 0);
+    for round in 1..=100 {
+        append(&mut log, batch(size as usize / 2));
+        flush(&mut log);
+        snapshots += checkpoint(&mut log, round * 300) / 2;
+    }
+    assert_eq!(snapshots, 3);
+    assert!(snapshots * size * 10 <= log.size_bytes() - start);
+
+    log.producers.require_snapshot();
+    assert_eq!(checkpoint(&mut log, 0), 2);
+}
+
+#[test]
 fn aborts_after_the_snapshot_are_recovered_and_damage_to_their_index_is_reported() {
     let name = file_name(Offset::ZERO, TXN_INDEX);
     for has_snapshot in [false, true] {
