@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,9 @@ const LOOKUP_PATIENCE: Duration = Duration::from_millis(500);
 /// could lose the error response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// How many connections may wait to be accepted on the IPv6 wildcard address.
-const BACKLOG: u32 = 1024;
+/// How many connections may wait to be accepted. The system lowers this to its own maximum, which
+/// on Linux is `net.core.somaxconn`.
+const BACKLOG: u32 = i32::MAX as u32;
 
 /// A listening socket: the system's, or a simulated one.
 pub trait Accepting: Send + Sync + 'static {
@@ -147,10 +148,14 @@ impl Network for SystemNetwork {
 
 /// Opens a listening socket on `host:port`. The host `[::]` is treated as in [`bind`].
 pub async fn listen(address: &str) -> io::Result<TcpListener> {
-    match address.parse::<SocketAddr>() {
-        Ok(address) if address.ip() == Ipv6Addr::UNSPECIFIED => bind(address)?.listen(BACKLOG),
-        _ => TcpListener::bind(address).await,
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the host has no address");
+    for resolved in tokio::net::lookup_host(address).await? {
+        match bind(resolved).and_then(|socket| socket.listen(BACKLOG)) {
+            Ok(listener) => return Ok(listener),
+            Err(error) => failure = error,
+        }
     }
+    Err(failure)
 }
 
 /// Binds a socket with `SO_REUSEADDR`. The host `[::]` means all IPv4 and IPv6 addresses, or all
@@ -192,4 +197,24 @@ pub(crate) async fn connect_with(resolver: &Resolver, address: &str) -> io::Resu
     let stream = Box::pin(resolver.connect(address, TcpStream::connect)).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection beyond the backlog would never complete, because nothing accepts.
+    #[tokio::test]
+    async fn more_than_128_clients_can_wait_to_be_accepted() {
+        let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
+        let clients = limit.trim().parse().unwrap_or(128).min(300);
+        for host in ["127.0.0.1", "localhost"] {
+            let listener = listen(&format!("{host}:0")).await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let connect =
+                |_| std::net::TcpStream::connect_timeout(&address, Duration::from_secs(30));
+            let waiting: io::Result<Vec<_>> = (0..clients).map(connect).collect();
+            assert_eq!(waiting.unwrap().len(), clients, "{host}");
+        }
+    }
 }
