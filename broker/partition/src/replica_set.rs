@@ -19,10 +19,12 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+use imbl::OrdMap;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Now, PartitionIndex, TopicId};
 use kuorum_storage::{Dir, LogDirs};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 pub use opening::Opened;
 pub use reconcile::RemainingWork;
@@ -114,7 +116,9 @@ pub struct ReplicaSet<S: Shell> {
     defaults: Defaults,
     /// The number of logs that are opened, created or closed in parallel.
     threads: usize,
-    held: RwLock<BTreeMap<Key, Held<S>>>,
+    /// Every request reads this map, and taking a read lock would write to memory that all cores
+    /// share.
+    held: ArcSwap<OrdMap<Key, Held<S>>>,
     /// The log directory chosen for each replica whose log has not been created yet.
     placed: Mutex<BTreeMap<Key, DirectoryId>>,
     /// Serializes each log directory's checkpoints. A lock is held from reading the replicas'
@@ -153,7 +157,7 @@ impl<S: Shell> ReplicaSet<S> {
             log_dirs,
             defaults,
             threads,
-            held: RwLock::default(),
+            held: ArcSwap::default(),
             placed: Mutex::default(),
             damaged: Mutex::default(),
             restored: Mutex::default(),
@@ -173,7 +177,7 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// The replica of a partition, if its log is here.
     pub fn get(&self, key: Key) -> Option<Arc<S::Hosted>> {
-        let held = self.held.read();
+        let held = self.held.load();
         held.get(&key).map(|(_, hosted)| Arc::clone(hosted))
     }
 
@@ -184,24 +188,24 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Returns the replicas that match `is_wanted`, which must not block.
     pub fn all_that(&self, is_wanted: impl Fn(&S::Hosted) -> bool) -> Vec<Arc<S::Hosted>> {
-        let held = self.held.read();
+        let held = self.held.load();
         let all = held.values().map(|(_, hosted)| hosted);
         all.filter(|hosted| is_wanted(hosted)).cloned().collect()
     }
 
     /// Returns the number of replicas.
     pub fn len(&self) -> usize {
-        self.held.read().len()
+        self.held.load().len()
     }
 
     /// Whether the set has no replicas.
     pub fn is_empty(&self) -> bool {
-        self.held.read().is_empty()
+        self.held.load().is_empty()
     }
 
     /// Returns the replicas that match `is_wanted`, with their keys and locations.
     fn select(&self, is_wanted: impl Fn(&Key, &Location) -> bool) -> Vec<(Key, Held<S>)> {
-        let held = self.held.read();
+        let held = self.held.load();
         let select = held
             .iter()
             .filter(|(key, (location, _))| is_wanted(key, location));
@@ -220,8 +224,14 @@ impl<S: Shell> ReplicaSet<S> {
         let topic = Arc::clone(&identity.topic);
         let hosted = shell.host(replica, directory, new);
         let held = (Location { topic, directory }, Arc::clone(&hosted));
-        self.held.write().insert(key, held);
+        self.held.rcu(|all| all.update(key, held.clone()));
         hosted
+    }
+
+    /// Takes a replica out of the set.
+    fn take(&self, key: Key) -> Option<Held<S>> {
+        let before = self.held.rcu(|all| all.without(&key));
+        before.get(&key).cloned()
     }
 
     fn identity(&self, topic: &str, (topic_id, index): Key) -> Identity {

@@ -5,9 +5,10 @@
 //!
 //! Invariant: at least one runtime worker is always outside code that can block on a disk.
 
+use std::cell::Cell;
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -85,8 +86,39 @@ pub(crate) fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
     result.expect("`run` calls the closure once")
 }
 
-/// How many threads are in [`run_briefly_blocking`].
-static BLOCKING_WORKERS: AtomicUsize = AtomicUsize::new(0);
+/// The most workers that run [briefly blocking work](run_briefly_blocking) directly.
+const MAX_SLOTS: usize = 256;
+
+/// Each of those workers holds one of these slots meanwhile. A shared counter would move its cache
+/// line between the cores many times for each request.
+static BLOCKING_SLOTS: [Slot; MAX_SLOTS] = [const { Slot(AtomicBool::new(false)) }; MAX_SLOTS];
+
+/// Whether a slot is taken. The alignment gives each slot its own pair of cache lines.
+#[repr(align(128))]
+struct Slot(AtomicBool);
+
+impl Slot {
+    fn is_taken(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Takes a free slot, trying the one at index `first` before the others, and returns its index.
+fn take_slot(slots: &[Slot], first: usize) -> Option<usize> {
+    let mut indexes = (0..slots.len()).map(|step| (first + step) % slots.len());
+    indexes.find(|at| !slots[*at].is_taken() && !slots[*at].0.swap(true, Ordering::Relaxed))
+}
+
+static STARTED_THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// The number of workers of this thread's runtime, once known. Asking the runtime each time
+    /// would write its handle's reference count, which all threads share.
+    static WORKERS: Cell<Option<usize>> = const { Cell::new(None) };
+    /// The slot that this thread held last.
+    static LAST_SLOT: Cell<usize> = Cell::new(STARTED_THREADS.fetch_add(1, Ordering::Relaxed));
+    static HOLDS_SLOT: Cell<bool> = const { Cell::new(false) };
+}
 
 /// How often [`keep_driver_polled`] checks for blocked workers.
 const POLL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -102,7 +134,7 @@ const POLL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub fn keep_driver_polled(runtime: Handle) -> std::io::Result<()> {
     let keep = move || loop {
         std::thread::sleep(POLL_CHECK_INTERVAL);
-        if BLOCKING_WORKERS.load(Ordering::Relaxed) > 0 {
+        if BLOCKING_SLOTS.iter().any(Slot::is_taken) {
             // Spawn an empty task only to wake a Tokio worker. After running the task, that worker
             // goes idle and so takes over polling for I/O and timer events.
             drop(runtime.spawn(async {}));
@@ -116,32 +148,43 @@ pub fn keep_driver_polled(runtime: Handle) -> std::io::Result<()> {
 /// workers but one may run such work directly. Further callers use `block_in_place`, so that a
 /// worker remains to monitor the disks and serve the other directories.
 pub(crate) fn run_briefly_blocking<R>(work: impl FnOnce() -> R) -> R {
-    let guard = BlockingGuard::enter();
-    match &guard {
-        Some(guard) if guard.is_last_worker => run_blocking(work),
-        _ => work(),
+    let slots = runtime_workers().saturating_sub(1).min(MAX_SLOTS);
+    // Blocking delays no requests on a flush thread or a replica fetcher's own thread.
+    if slots == 0 || HOLDS_SLOT.get() {
+        return work();
+    }
+    match BlockingGuard::enter(&BLOCKING_SLOTS[..slots]) {
+        Some(_guard) => work(),
+        None => run_blocking(work),
     }
 }
 
-/// Counts the current thread in [`BLOCKING_WORKERS`] until this guard is dropped.
-struct BlockingGuard {
-    is_last_worker: bool,
+/// Returns the number of workers of this thread's runtime, or 0 outside a runtime.
+fn runtime_workers() -> usize {
+    if WORKERS.get().is_none() {
+        let runtime = Handle::try_current().ok();
+        WORKERS.set(runtime.map(|runtime| runtime.metrics().num_workers()));
+    }
+    WORKERS.get().unwrap_or(0)
 }
 
-impl BlockingGuard {
-    /// Counts the current thread as a blocked runtime worker. Returns `None` on a flush thread or a
-    /// replica fetcher's own thread, because blocking there delays no requests.
-    fn enter() -> Option<Self> {
-        let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        (workers > 1).then(|| Self {
-            is_last_worker: BLOCKING_WORKERS.fetch_add(1, Ordering::Relaxed) + 1 >= workers,
-        })
+/// Holds a slot for the current thread until it is dropped.
+struct BlockingGuard<'a>(&'a Slot);
+
+impl<'a> BlockingGuard<'a> {
+    /// Returns `None` if all `slots` are taken.
+    fn enter(slots: &'a [Slot]) -> Option<Self> {
+        let at = take_slot(slots, LAST_SLOT.get())?;
+        LAST_SLOT.set(at);
+        HOLDS_SLOT.set(true);
+        Some(Self(&slots[at]))
     }
 }
 
-impl Drop for BlockingGuard {
+impl Drop for BlockingGuard<'_> {
     fn drop(&mut self) {
-        BLOCKING_WORKERS.fetch_sub(1, Ordering::Relaxed);
+        HOLDS_SLOT.set(false);
+        self.0.0.store(false, Ordering::Relaxed);
     }
 }
 
@@ -150,6 +193,22 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn a_thread_keeps_to_one_slot_and_takes_another_only_if_that_is_taken() {
+        let slots = [const { Slot(AtomicBool::new(false)) }; 3];
+        let taken = || slots.each_ref().map(Slot::is_taken);
+        LAST_SLOT.set(4);
+        for _ in 0..2 {
+            let _guard = BlockingGuard::enter(&slots);
+            assert_eq!(taken(), [false, true, false]);
+        }
+        assert_eq!(
+            [1; 4].map(|first| take_slot(&slots, first)),
+            [Some(1), Some(2), Some(0), None]
+        );
+        assert!(BlockingGuard::enter(&slots).is_none());
+    }
 
     /// A cancelled task must not cause a panic, which would obscure the real reason why a node
     /// stops.

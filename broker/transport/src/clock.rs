@@ -35,7 +35,9 @@ struct Inner {
     /// the reference clock. It is stored as a [`WallOrigin`], which is the clock's reading at
     /// monotonic time zero.
     expiry_limit: AtomicI64,
-    random: Mutex<StdRng>,
+    /// The generator of a seeded clock. The system clock uses each thread's own generator, so that
+    /// threads share no lock.
+    seeded: Option<Mutex<StdRng>>,
     #[cfg(feature = "chaos")]
     jump: jump::Jump,
 }
@@ -52,22 +54,22 @@ enum Wall {
 impl Clock {
     /// Returns the system clock, with an unpredictable random seed.
     pub fn system() -> Self {
-        Self::new(Wall::System, rand::random())
+        Self::new(Wall::System, None)
     }
 
     /// Returns a clock for tests, with a fixed initial wall time and seeded randomness.
     pub fn seeded(seed: u64) -> Self {
-        Self::new(Wall::Fixed(AtomicI64::new(SEEDED_WALL_START)), seed)
+        Self::new(Wall::Fixed(AtomicI64::new(SEEDED_WALL_START)), Some(seed))
     }
 
-    fn new(wall: Wall, seed: u64) -> Self {
+    fn new(wall: Wall, seed: Option<u64>) -> Self {
         Self {
             inner: Arc::new(Inner {
                 start: Instant::now(),
                 wall,
                 confirmed: AtomicI64::new(UNCONFIRMED),
                 expiry_limit: AtomicI64::new(i64::MAX),
-                random: Mutex::new(StdRng::seed_from_u64(seed)),
+                seeded: seed.map(|seed| Mutex::new(StdRng::seed_from_u64(seed))),
                 #[cfg(feature = "chaos")]
                 jump: jump::Jump::default(),
             }),
@@ -178,15 +180,12 @@ impl Clock {
         self.with_random(|random| random.random_range(0..bound))
     }
 
-    fn with_random<R>(&self, take: impl FnOnce(&mut StdRng) -> R) -> R {
-        // Ignore poisoning: a panic cannot leave the generator inconsistent.
-        take(
-            &mut self
-                .inner
-                .random
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+    fn with_random<R>(&self, take: impl FnOnce(&mut dyn Rng) -> R) -> R {
+        match &self.inner.seeded {
+            // Ignore poisoning: a panic cannot leave the generator inconsistent.
+            Some(seeded) => take(&mut *seeded.lock().unwrap_or_else(PoisonError::into_inner)),
+            None => take(&mut rand::rng()),
+        }
     }
 }
 

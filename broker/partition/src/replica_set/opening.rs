@@ -234,7 +234,7 @@ impl<S: Shell> ReplicaSet<S> {
             threads,
             ..
         } = self;
-        let held = held.into_inner().into_iter();
+        let held = Arc::unwrap_or_clone(held.into_inner()).into_iter();
         let held: Vec<_> = held.map(|held| Mutex::new(Some(held))).collect();
         let now = shell.now();
         let closed = in_parallel(threads, &held, |held| {

@@ -159,7 +159,7 @@ impl<S: Shell> ReplicaSet<S> {
         let now = shell.now();
         let mut nameless = Vec::with_capacity(unassigned.len());
         for key in unassigned {
-            let Some((location, hosted)) = self.held.write().remove(key) else {
+            let Some((location, hosted)) = self.take(*key) else {
                 continue;
             };
             let seen = shell.with(&hosted, |replica, _| replica.known_end());

@@ -19,8 +19,7 @@ impl<S: Shell> ReplicaSet<S> {
             let mut earlier = None;
             if let Some(key) = found.topic_id.map(|wrong| (wrong, found.partition)) {
                 earlier = opened.0.remove(&key);
-                let held = self.held.write().remove(&key);
-                if let Some((_, hosted)) = held {
+                if let Some((_, hosted)) = self.take(key) {
                     shell.on_removed(&hosted);
                     shell.with(&hosted, |replica, fx| replica.retire(fx));
                 }
