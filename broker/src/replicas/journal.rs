@@ -9,6 +9,7 @@ use std::time::Duration;
 use kuorum_storage::journal::{Journal, MAX_COMMITS};
 use kuorum_storage::{AnyDir, DiskActivity, FlushHandle, Flushable, Flusher};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::metrics::Metrics;
@@ -28,7 +29,9 @@ pub(super) trait Waiter: Send + Sync {
 /// Schedules the commits of one journal on the flusher's threads.
 #[derive(Debug)]
 pub(super) struct Committer {
-    journal: Arc<Journal<AnyDir>>,
+    pub(super) journal: Arc<Journal<AnyDir>>,
+    /// Notified after each commit that leaves the journal in need of a reclaim.
+    pub(super) filling: Notify,
     /// One handle for each commit that may run at once.
     slots: Vec<FlushHandle>,
     state: Mutex<State>,
@@ -80,6 +83,7 @@ impl Committer {
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             journal,
+            filling: Notify::new(),
             slots: (0..MAX_COMMITS)
                 .map(|slot| {
                     flusher.register_journal(Arc::new(Slot(Weak::clone(this), slot)), directory)
@@ -116,6 +120,9 @@ impl Committer {
         let took = self.journal.commit().then(|| began.elapsed());
         if let Some(took) = took {
             record_flush(&self.metrics, &self.disk, began, took);
+            if self.journal.is_filling() {
+                self.filling.notify_one();
+            }
         }
         let mut state = self.state.lock();
         state.took = took.unwrap_or(state.took);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use kuorum_metadata::record::{self, DeletedRecords};
 use kuorum_protocol::{DirectoryId, Now, Timestamp};
-use kuorum_storage::journal::{Journal, JournalOptions};
+use kuorum_storage::journal::JournalOptions;
 use kuorum_storage::{AnyDir, DeletionReason, Dir, OpenFiles, SpaceLevel};
 use kuorum_transport::Clock;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -18,11 +18,12 @@ use tracing::{info, warn};
 use crate::cluster::event_reporter::EventReports;
 use crate::cluster::freshness::Freshness;
 use crate::replicas::disk_threads::blocking;
+use crate::replicas::journal::Committer;
 use crate::replicas::replica_manager::ReplicaManager;
 
 /// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
 const TICK: Duration = Duration::from_millis(100);
-/// How often a journal is asked whether it has background work.
+/// How often a journal is asked whether it has background work. One that fills up asks sooner.
 const JOURNAL_CHECK: Duration = Duration::from_millis(200);
 /// How often deleted files are removed from a disk that is short of space.
 const SPACE_CHECK: Duration = Duration::from_secs(1);
@@ -179,14 +180,20 @@ async fn write_checkpoints(
 
 /// Starts and reclaims one log directory's journal, until `stop` is cancelled.
 pub(super) async fn maintain_journal(
-    journal: Arc<Journal<AnyDir>>,
+    committer: Arc<Committer>,
     options: JournalOptions,
     clock: Clock,
     stop: CancellationToken,
 ) {
     let mut checks = every(JOURNAL_CHECK);
-    while next(&mut checks, &stop).await {
-        let (journal, now) = (Arc::clone(&journal), clock.now());
+    loop {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            _ = checks.tick() => {}
+            () = committer.filling.notified() => {}
+        }
+        let (journal, now) = (Arc::clone(&committer.journal), clock.now());
         if journal.is_due(now) {
             // A failure is logged, and takes the directory offline.
             blocking(move || drop(journal.maintain(now, &options))).await;

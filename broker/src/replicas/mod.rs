@@ -219,16 +219,16 @@ impl ReplicaServices {
         supervisor.spawn("log maintenance", task);
 
         let log_dirs = self.manager.log_dirs();
-        let journals = log_dirs.roots().filter_map(|(id, _)| log_dirs.journal(id));
-        for journal in journals.filter(|_| config.log_journal_bytes > 0) {
+        let committers = log_dirs.roots().map(|(id, _)| self.manager.committer(id));
+        for committer in committers.filter(|_| config.log_journal_bytes > 0) {
             let options = JournalOptions {
                 bytes: config.log_journal_bytes,
                 salt: u64::from_be_bytes(kuorum_security::random()),
                 max_files: OpenFiles::of_process().limit() / 2 / log_dirs.roots().count(),
                 threads: self.reclaim_threads,
             };
-            let (journal, clock) = (Arc::clone(journal), self.clock.clone());
-            let task = log_maintenance::maintain_journal(journal, options, clock, stop.clone());
+            let clock = self.clock.clone();
+            let task = log_maintenance::maintain_journal(committer, options, clock, stop.clone());
             supervisor.spawn("journal maintenance", task);
         }
 

@@ -274,6 +274,10 @@ impl ReplicaManager {
         self.set.log_dirs()
     }
 
+    pub(super) fn committer(&self, directory: DirectoryId) -> Arc<Committer> {
+        Arc::clone(&self.hosts.committers[&directory])
+    }
+
     /// Closes every log in an orderly way and marks the directories as cleanly shut down. Blocks.
     /// Everything that uses a partition must have ended.
     pub fn close(self: Arc<Self>) {

@@ -79,7 +79,7 @@ impl Schedule {
         let is_old = is_disk_full || is_over(self.reclaimed, RECLAIM_INTERVAL);
         if may_check {
             Some(Task::Check)
-        } else if used >= capacity / 2 || (used > 0 && is_old) {
+        } else if is_filling((used, capacity)) || (used > 0 && is_old) {
             Some(Task::Reclaim)
         } else {
             (self.erased.is_some() && is_over(self.erased, ERASE_INTERVAL)).then_some(Task::Erase)
@@ -103,7 +103,17 @@ impl Schedule {
     }
 }
 
+/// Whether so much of the ring is in use that a reclaim is due.
+fn is_filling((used, capacity): (u64, u64)) -> bool {
+    used >= capacity / 2
+}
+
 impl<D: Dir> Journal<D> {
+    /// Returns whether the ring may fill up unless [`Self::maintain`] runs soon. Does no I/O.
+    pub fn is_filling(&self) -> bool {
+        self.usage().is_some_and(is_filling)
+    }
+
     fn due(&self, now: Now) -> Option<Task> {
         self.health.check().ok()?;
         let (usage, is_full) = (self.usage(), self.dir.space_level() >= SpaceLevel::Full);
