@@ -73,11 +73,19 @@ impl Keys {
     /// Records `offset` as the latest for `key`. Returns `false` if the key is new and the map is
     /// full.
     pub(super) fn note(&mut self, key: Hashed, offset: Offset) -> bool {
-        if self.last.len() >= self.max_keys && !self.last.contains_key(&key) {
-            return false;
+        if self.last.len() < self.max_keys {
+            self.last.insert(key, offset);
+            return true;
         }
-        self.last.insert(key, offset);
-        true
+        // `insert` would double a full table even for a key that the table already has.
+        self.last.get_mut(&key).map(|last| *last = offset).is_some()
+    }
+
+    /// Like [`Self::note`], but a full map grows.
+    pub(super) fn note_beyond_limit(&mut self, key: Hashed, offset: Offset) {
+        if !self.note(key, offset) {
+            self.last.insert(key, offset);
+        }
     }
 
     /// Returns the latest recorded offset of `key`.
@@ -191,6 +199,7 @@ mod tests {
         }
         assert!(!keys.note(keys.hashed(b"one more"), Offset(20)));
         assert!(keys.note(keys.hashed(b"3"), Offset(21)));
+        assert_eq!(keys.last.capacity(), 14, "a full map does not grow");
         assert_eq!(keys.last(b"3"), Some(Offset(21)));
         assert_eq!(keys.last(b"4"), Some(Offset(4)));
         assert_eq!(keys.last(b"one more"), None);

@@ -50,9 +50,6 @@ pub enum CompactionError {
     /// The batch at this offset is as it was written, but its records cannot be decoded.
     #[error("the records at offset {0} cannot be decoded")]
     Undecodable(Offset),
-    /// The keys of the first dirty batch do not fit into the dedupe buffer.
-    #[error("the keys of {0} bytes of records do not fit into log.cleaner.dedupe.buffer.size")]
-    TooManyKeys(u64),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -119,6 +116,7 @@ pub struct Rewriting<D: Dir> {
     plain: HashMap<Offset, Gap>,
     /// Nothing at or above this offset is removed.
     until: Offset,
+    is_map_full: bool,
 }
 
 /// A newly written compacted segment, ready to replace the segments that it was built from.
@@ -140,6 +138,15 @@ impl<D: Dir> Compaction<D> {
     #[must_use]
     pub fn dirty(&self) -> f64 {
         self.dirty
+    }
+
+    /// Returns the size of the largest segment that this round may write. The disk holds that
+    /// segment and its sources together until the swap.
+    #[must_use]
+    pub fn copy_bytes(&self) -> u64 {
+        let sizes = || self.sources.iter().map(|source| source.size);
+        let merged = self.config.segment_bytes.min(sizes().sum());
+        sizes().fold(merged, u64::max)
     }
 
     /// Returns whether the topic's settings call for compaction now.
@@ -178,10 +185,11 @@ impl<D: Dir> Compaction<D> {
     }
 
     /// Reads the dirty records and maps each key to its latest offset, using at most `memory`
-    /// bytes.
+    /// bytes. The first dirty batch's keys are taken even if they need more, so that every round
+    /// makes progress.
     ///
     /// # Errors
-    /// If the log cannot be read, or not even the first dirty batch's keys fit.
+    /// If the log cannot be read.
     pub fn learn_keys(
         mut self,
         memory: usize,
@@ -191,7 +199,7 @@ impl<D: Dir> Compaction<D> {
         let end = self.sources.back().map_or(self.cleaned, |last| last.next);
         let records = usize::try_from(end.0 - self.cleaned.0).unwrap_or(0);
         let mut keys = Keys::new(memory, records);
-        let mut until = self.cleaned;
+        let (mut until, mut is_map_full) = (self.cleaned, false);
         let dirty = self.sources.iter().filter(|it| it.next > self.cleaned);
         let (mut found, mut plain) = (Vec::new(), HashMap::new());
         'all: for source in dirty {
@@ -216,7 +224,12 @@ impl<D: Dir> Compaction<D> {
                 }
                 // Insert the keys in a loop of their own, separate from parsing, so that the CPU
                 // can overlap the hash table's cache misses.
-                if !found.drain(..).all(|(key, offset)| keys.note(key, offset)) {
+                if until <= self.cleaned {
+                    for (key, offset) in found.drain(..) {
+                        keys.note_beyond_limit(key, offset);
+                    }
+                } else if !found.drain(..).all(|(key, offset)| keys.note(key, offset)) {
+                    is_map_full = true;
                     break 'all;
                 }
                 until = batch.next_offset();
@@ -227,16 +240,13 @@ impl<D: Dir> Compaction<D> {
             }
             plain.extend(whole.filter(|_| is_plain).map(|gap| (source.base, gap)));
         }
-        if until <= self.cleaned && !self.is_expiry_only {
-            let size = self.sources.iter().map(|source| source.size).sum();
-            return Err(CompactionError::TooManyKeys(size));
-        }
         Ok(Rewriting {
             survivors: keys.survivors(self.cleaned..until),
             round: self,
             keys,
             plain,
             until,
+            is_map_full,
         })
     }
 
@@ -274,6 +284,12 @@ impl<D: Dir> Rewriting<D> {
     #[must_use]
     pub fn until(&self) -> Offset {
         self.until
+    }
+
+    /// Returns whether the round leaves dirty records because their keys did not fit into the map.
+    #[must_use]
+    pub fn is_map_full(&self) -> bool {
+        self.is_map_full
     }
 
     /// Returns the value that the log's `history` counter, which counts truncations and segment

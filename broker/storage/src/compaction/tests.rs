@@ -258,6 +258,29 @@ fn keys_that_do_not_fit_wait_for_the_next_round() {
 }
 
 #[test]
+fn a_batch_with_more_keys_than_the_map_holds_takes_one_round() {
+    let dir = SimDir::new(1);
+    let (mut log, _) = open(&dir, CheckpointedState::default());
+    for first in [0, 100, 0] {
+        let batch: Vec<_> = (first..first + 24)
+            .map(|key| (Some(key), Some(1)))
+            .collect();
+        append(&mut log, &batch, None, 1);
+    }
+    fill(&mut log, 0, 20);
+    let (before, mut rounds) = (table(&log), Vec::new());
+    while let Some(round) = log.plan_compaction(log.end_offset(), Timestamp(1)) {
+        let copy_bytes = round.copy_bytes();
+        let rewriting = round.learn_keys(0, |_| Ok(())).unwrap();
+        rounds.push((rewriting.until().0 / 24, rewriting.is_map_full()));
+        assert!(rewrite(&mut log, rewriting));
+        assert!(log.segments()[0].size_bytes <= copy_bytes && copy_bytes <= 1_500);
+    }
+    assert_eq!(rounds, [(1, true), (2, true), (3, false)]);
+    assert_eq!(table(&log), before);
+}
+
+#[test]
 fn what_comes_after_an_unclean_cut_is_new_again_also_after_a_restart() {
     for restarts in [false, true] {
         let dir = SimDir::new(1);

@@ -121,12 +121,17 @@ impl<D: Dir> Log<D> {
         })
     }
 
+    /// Returns `false` if the segment may have changed since `scan` was planned.
+    pub fn is_scan_current(&self, scan: &HorizonScan<D>) -> bool {
+        self.usable().is_ok()
+            && scan.history == self.history
+            && scan.base >= self.segments.first().base
+    }
+
     /// Notes when a segment's tombstones expire, as found by `scan`. Returns `false` if the
     /// segment may have changed during the scan.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
-        let is_current = self.usable().is_ok()
-            && scan.history == self.history
-            && scan.base >= self.segments.first().base;
+        let is_current = self.is_scan_current(scan);
         if is_current {
             let segment = self.segments.holding_mut(scan.base);
             segment.horizon.merge(horizon);
