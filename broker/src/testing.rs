@@ -242,6 +242,7 @@ impl TestBroker {
             let delta = image.apply_records(offset, &records);
             (Arc::new(image.clone()), delta)
         };
+        self.services.metadata.set_pending(Arc::clone(&image));
         self.services.replicas.apply(&image, Some(delta)).await;
         let offset = image.offset();
         self.services.metadata.publish(image, offset);

@@ -13,6 +13,7 @@ mod closing;
 mod effects;
 mod error;
 mod following;
+mod growth;
 mod history;
 mod hold;
 mod loading;
@@ -53,6 +54,8 @@ pub use archive::{ArchiveHold, LocalDeletion, PlannedUpload};
 pub use effects::{Effects, ProduceToken, Truncation};
 pub use error::{LeaderHint, ProduceError, ReadError};
 pub use following::Fetched;
+pub use growth::Growth;
+use growth::GrowthCounter;
 pub use loading::{Load, LoadError};
 pub use maintenance::Checkpoint;
 pub use mirror::{Opened, SourceFetched};
@@ -91,6 +94,7 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// metadata since the broker started.
     assigned: bool,
     high_watermark: Offset,
+    growth: GrowthCounter,
     /// The offset after the last record that this process acknowledged with `acks=1` as leader.
     acknowledged_alone: Offset,
     /// The produce requests that are waiting for the high watermark to advance.
@@ -186,6 +190,7 @@ impl<D: Dir, T> Partition<D, T> {
             },
             assigned: false,
             high_watermark,
+            growth: GrowthCounter::default(),
             acknowledged_alone: Offset::ZERO,
             waiters: Waiters::default(),
             held_errors: Waiters::default(),
@@ -310,7 +315,9 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         let same_epoch = self.assigned && assignment.leader_epoch == self.known.leader_epoch;
-        fx.replicas_changed |= same_epoch;
+        // Every replica gets its assignment again when any broker changes, which must not make
+        // every fetch read again.
+        fx.replicas_changed |= same_epoch && (*assignment != self.known || self.is_restoring());
         match assignment.leader {
             Some(leader) if leader == self.identity.me => match &mut self.role {
                 Role::Leader(current) if same_epoch => {

@@ -10,7 +10,7 @@
 
 mod partitions;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,15 @@ pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// A fetch session that has been unused for this long may be evicted by any new session
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
+
+/// How late a session's place in the order of eviction may be. The order has one lock, which most
+/// requests must not need.
+const ORDER_PRECISION: Duration = Duration::from_secs(10);
+
+/// All sessions together hold at most this many partitions for each slot, or [`MIN_CACHED_PARTITIONS`]
+/// if that is more. This bounds the cache's memory.
+const PARTITIONS_PER_SLOT: usize = 100;
+const MIN_CACHED_PARTITIONS: usize = 2_500_000;
 
 /// A request for more partitions than this gets no session, which bounds a session's memory.
 const MAX_PARTITIONS: usize = 100_000;
@@ -76,6 +85,11 @@ impl Wanted {
     pub fn start(&self) -> Offset {
         (self.cursor).map_or(Offset(self.fetch_offset), |(_, cursor)| cursor)
     }
+
+    /// Returns the most bytes to read from the partition.
+    pub fn size_limit(&self) -> usize {
+        usize::try_from(self.max_bytes).unwrap_or(0)
+    }
 }
 
 /// The size and wait limits of a fetch.
@@ -118,8 +132,8 @@ pub struct SessionRequest {
     /// session may evict a consumer's session.
     pub privileged: bool,
     pub read_committed: bool,
-    /// The offset of the broker's metadata image when the request arrived.
-    pub metadata_offset: i64,
+    /// A hash of the active brokers in the consumer's rack.
+    pub nearby_hash: u64,
 }
 
 /// The partitions to fetch for a request, and the kind of response to send. It holds the state of
@@ -187,14 +201,20 @@ impl FetchPlan {
 /// All sessions of a broker.
 #[derive(Debug)]
 pub struct FetchSessions {
-    slots: usize,
-    /// Locked for writing only to open or close a session.
+    /// Locked for writing only to open, enlarge or close a session.
     state: RwLock<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    slots: usize,
+    max_partitions: usize,
     sessions: HashMap<i32, Mutex<Session>>,
+    /// The order of eviction: each session's `privileged`, `ordered_at` and id. No session is locked
+    /// while this is.
+    order: Mutex<BTreeSet<(bool, Monotonic, i32)>>,
+    /// The sum of the sessions' sizes.
+    partitions: usize,
     evictions: u64,
 }
 
@@ -205,6 +225,10 @@ struct Session {
     by_id: bool,
     privileged: bool,
     last_used: Monotonic,
+    /// The value of `last_used` in [`State::order`].
+    ordered_at: Monotonic,
+    /// The number of partitions that the session has room for.
+    size: usize,
     /// `None` while a request uses the session, and for good if that request was cancelled.
     state: Option<SessionState>,
 }
@@ -221,9 +245,13 @@ struct SessionState {
 impl FetchSessions {
     /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> Self {
-        Self {
+        let state = State {
             slots,
-            state: RwLock::default(),
+            max_partitions: (slots.saturating_mul(PARTITIONS_PER_SLOT)).max(MIN_CACHED_PARTITIONS),
+            ..State::default()
+        };
+        Self {
+            state: RwLock::new(state),
         }
     }
 
@@ -231,6 +259,11 @@ impl FetchSessions {
     pub fn counts(&self) -> (usize, u64) {
         let state = self.state.read();
         (state.sessions.len(), state.evictions)
+    }
+
+    /// Returns the number of partitions in all sessions.
+    pub fn cached_partitions(&self) -> usize {
+        self.state.read().partitions
     }
 
     /// Determines which partitions a request fetches. `random` seeds the id if a session is
@@ -244,17 +277,20 @@ impl FetchSessions {
         random: u64,
     ) -> Result<FetchPlan, ErrorCode> {
         let (mut state, kind) = match ask.epoch {
-            FINAL_EPOCH if ask.id == NO_SESSION => return Ok(FetchPlan::sessionless(named)),
             // Both epochs close the session that the request names, and get a full response.
             FINAL_EPOCH | INITIAL_EPOCH => {
-                let mut cache = self.state.write();
-                cache.sessions.remove(&ask.id);
-                let may_open = ask.epoch == INITIAL_EPOCH && named.len() <= MAX_PARTITIONS;
-                if !(may_open && cache.make_room(self.slots, ask.privileged, now)) {
-                    drop(cache);
-                    return Ok(FetchPlan::sessionless(named));
+                if ask.id != NO_SESSION {
+                    self.state.write().close(ask.id);
                 }
-                let id = cache.open(ask, now, random);
+                // A client that is refused asks again with each fetch, so a refusal must not lock
+                // out other requests.
+                let may_open = ask.epoch == INITIAL_EPOCH
+                    && named.len() <= MAX_PARTITIONS
+                    && self.state.read().may_open(named.len(), ask.privileged, now);
+                let open = || self.state.write().open(ask, named.len(), now, random);
+                let Some(id) = may_open.then(open).flatten() else {
+                    return Ok(FetchPlan::sessionless(named));
+                };
                 (SessionState::default(), Kind::First(id))
             }
             _ => (
@@ -263,13 +299,16 @@ impl FetchSessions {
             ),
         };
         state.sweep_if_due(ask, now);
+        let old_size = state.partitions.size();
         for wanted in named {
             state.partitions.update(wanted);
         }
         if let Kind::Incremental(id) = kind {
             forgotten.iter().for_each(|key| state.forget(key));
-            if state.partitions.is_empty() || state.partitions.is_too_large() {
-                self.state.write().sessions.remove(&id);
+            let size = state.partitions.size();
+            let fits = || size == old_size || self.state.write().enlarge(ask, size, now);
+            if state.partitions.is_empty() || state.partitions.is_too_large() || !fits() {
+                self.state.write().close(id);
                 return match state.partitions.is_empty() {
                     true => Ok(FetchPlan::sessionless(Vec::new())),
                     false => Err(ErrorCode::FetchSessionIdNotFound),
@@ -285,7 +324,7 @@ impl FetchSessions {
     /// starts with.
     pub fn discard(&self, plan: FetchPlan, read: impl IntoIterator<Item = usize>) -> i32 {
         if let Kind::First(id) = plan.kind {
-            self.state.write().sessions.remove(&id);
+            self.state.write().close(id);
             return NO_SESSION;
         }
         for position in read {
@@ -308,35 +347,58 @@ impl FetchSessions {
 }
 
 impl State {
-    /// Returns whether a slot is free, after evicting an eligible session if necessary.
-    fn make_room(&mut self, slots: usize, privileged: bool, now: Monotonic) -> bool {
-        if self.sessions.len() < slots {
-            return true;
-        }
-        let mut oldest = |of: &dyn Fn(&Session) -> bool| {
-            self.sessions
-                .iter_mut()
-                .map(|(id, session)| (id, &*session.get_mut()))
-                .filter(|(_, session)| of(session))
-                .min_by_key(|(_, session)| session.last_used)
-                .map(|(id, _)| *id)
-        };
-        let victim = oldest(&|session| now.since(session.last_used) > EVICTION_AGE).or_else(|| {
-            privileged
-                .then(|| oldest(&|session| !session.privileged))
-                .flatten()
-        });
-        match victim {
-            Some(id) => {
-                self.sessions.remove(&id);
-                self.evictions += 1;
-                true
-            }
-            None => false,
-        }
+    fn has_room(&self, sessions: usize, partitions: usize) -> bool {
+        self.sessions.len() + sessions <= self.slots
+            && self.partitions + partitions <= self.max_partitions
     }
 
-    fn open(&mut self, ask: SessionRequest, now: Monotonic, random: u64) -> i32 {
+    fn may_open(&self, size: usize, privileged: bool, now: Monotonic) -> bool {
+        self.has_room(1, size) || self.evictable(privileged, now).is_some()
+    }
+
+    /// Returns a session that a request may evict: one that has been unused for [`EVICTION_AGE`], or
+    /// a consumer's if the request is `privileged`. Only the oldest of each kind is examined.
+    fn evictable(&self, privileged: bool, now: Monotonic) -> Option<i32> {
+        let [consumer, follower] = [false, true].map(|kind| {
+            let first = (kind, Monotonic(Duration::ZERO), i32::MIN);
+            let oldest = self.order.lock().range(first..).next().copied();
+            oldest.and_then(|(found, _, id)| (found == kind).then_some(id))
+        });
+        let is_unused = |id: &i32| now.since(self.sessions[id].lock().last_used) > EVICTION_AGE;
+        let unused = consumer.into_iter().chain(follower).find(is_unused);
+        unused.or(consumer.filter(|_| privileged))
+    }
+
+    /// Returns whether there is room for more sessions and partitions, after evicting eligible
+    /// sessions if necessary.
+    fn make_room(
+        &mut self,
+        sessions: usize,
+        partitions: usize,
+        privileged: bool,
+        now: Monotonic,
+    ) -> bool {
+        while !self.has_room(sessions, partitions) {
+            let Some(id) = self.evictable(privileged, now) else {
+                return false;
+            };
+            self.close(id);
+            self.evictions += 1;
+        }
+        true
+    }
+
+    /// Opens a session for `size` partitions and returns its id, if there is room.
+    fn open(
+        &mut self,
+        ask: SessionRequest,
+        size: usize,
+        now: Monotonic,
+        random: u64,
+    ) -> Option<i32> {
+        if !self.make_room(1, size, ask.privileged, now) {
+            return None;
+        }
         let mut id = ((random % (i32::MAX as u64 - 1)) + 1) as i32;
         while self.sessions.contains_key(&id) {
             id = id.checked_add(1).unwrap_or(1);
@@ -346,10 +408,34 @@ impl State {
             by_id: ask.by_id,
             privileged: ask.privileged,
             last_used: now,
+            ordered_at: now,
+            size,
             state: None,
         };
         self.sessions.insert(id, Mutex::new(session));
-        id
+        self.order.get_mut().insert((ask.privileged, now, id));
+        self.partitions += size;
+        Some(id)
+    }
+
+    /// Makes room for `size` partitions in the session of `ask`. Returns `false` if there is none, or
+    /// the session has been evicted.
+    fn enlarge(&mut self, ask: SessionRequest, size: usize, now: Monotonic) -> bool {
+        let Some(session) = self.sessions.get_mut(&ask.id) else {
+            return false;
+        };
+        let added = size.saturating_sub(session.get_mut().size);
+        session.get_mut().size += added;
+        self.partitions += added;
+        self.make_room(0, 0, ask.privileged, now)
+    }
+
+    fn close(&mut self, id: i32) {
+        if let Some(session) = self.sessions.remove(&id).map(Mutex::into_inner) {
+            let entry = (session.privileged, session.ordered_at, id);
+            self.order.get_mut().remove(&entry);
+            self.partitions -= session.size;
+        }
     }
 
     fn resume(&self, ask: SessionRequest, now: Monotonic) -> Result<SessionState, ErrorCode> {
@@ -367,18 +453,25 @@ impl State {
         let state = state.ok_or(ErrorCode::InvalidFetchSessionEpoch)?;
         session.next_epoch = ask.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH + 1);
         session.last_used = now;
+        if now.since(session.ordered_at) >= ORDER_PRECISION {
+            let mut order = self.order.lock();
+            order.remove(&(session.privileged, session.ordered_at, ask.id));
+            order.insert((session.privileged, now, ask.id));
+            session.ordered_at = now;
+        }
         Ok(state)
     }
 }
 
 impl SessionState {
-    /// Makes every partition due if its result may have changed without a change to its replica:
-    /// after any change to the metadata, which holds the ACLs and racks, and after
-    /// [`SWEEP_INTERVAL`]. A follower's partitions are always due, because each read reports its
+    /// Makes every partition due if its result may have changed although its replica reported
+    /// nothing: after a change of the isolation level or of the brokers in the consumer's rack, and
+    /// after [`SWEEP_INTERVAL`]. A replica reports the changes of the metadata that concern it,
+    /// including ACLs. A follower's partitions are always due, because each read reports its
     /// progress.
     fn sweep_if_due(&mut self, ask: SessionRequest, now: Monotonic) {
         let is_current = self.swept.is_some_and(|(then, at)| {
-            then.metadata_offset == ask.metadata_offset
+            then.nearby_hash == ask.nearby_hash
                 && then.read_committed == ask.read_committed
                 && now.since(at) < SWEEP_INTERVAL
         });

@@ -73,6 +73,14 @@ impl MetadataCache {
         self.pending.load_full()
     }
 
+    /// Whether an image with other ACLs than those of `image` is pending or has been published.
+    pub fn has_newer_acls(&self, image: &MetadataImage) -> bool {
+        let differs =
+            |newer: &MetadataImage| newer.offset() > image.offset() && newer.acls() != image.acls();
+        // In this order, an image that is published meanwhile is not missed.
+        self.pending.load().as_deref().is_some_and(differs) || differs(&self.image.load())
+    }
+
     /// Notes that the broker has begun to apply `image`.
     pub fn set_pending(&self, image: Arc<MetadataImage>) {
         self.pending.store(Some(image));

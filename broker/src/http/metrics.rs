@@ -66,6 +66,8 @@ metric_table! {
         followers_max_lag: Gauge = "kuorum_broker_followers_maxlag",
             "Largest lag of a follower of a partition led by this broker, in records";
         fetch_sessions: Gauge = "kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions";
+        fetch_session_partitions: Gauge = "kafka_server_fetchsessioncache_numincrementalfetchpartitionscached",
+            "Partitions in all fetch sessions";
         fetch_session_evictions: Gauge = "kafka_server_fetchsessioncache_incrementalfetchsessionevictions",
             "Fetch sessions evicted from the cache";
         fetch_memory: Gauge = "kuorum_broker_fetch_memory_bytes",
@@ -181,6 +183,8 @@ impl Gauges {
         self.collect_transactions(services);
         let (sessions, evictions) = services.sessions.counts();
         self.fetch_sessions.set(sessions as i64);
+        let cached = services.sessions.cached_partitions();
+        self.fetch_session_partitions.set(cached as i64);
         self.fetch_session_evictions.set(evictions as i64);
         self.fetch_memory.set(services.fetch_memory.used() as i64);
         self.metadata_offset.set(image.offset());

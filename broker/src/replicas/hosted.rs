@@ -36,7 +36,7 @@ use crate::replicas::damage::Damage;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
 use crate::replicas::journal::{Committer, Waiter, record_flush};
 use crate::replicas::pacing::Pacing;
-use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registration};
+use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registrations};
 use crate::replicas::salvage::Salvage;
 use crate::replicas::takeover::TakeoverTimer;
 use crate::replicas::throttle::{RateLimit, Throttle};
@@ -58,7 +58,7 @@ pub struct Hosted {
     pub directory: DirectoryId,
     pub(super) state: Mutex<Partition<AnyDir>>,
     /// Fetches waiting for a change.
-    pub(super) parked: Mutex<Vec<Registration>>,
+    pub(super) parked: Mutex<Registrations>,
     /// Wakes DeleteRecords requests that are waiting for the other replicas.
     pub(super) deletions: Notify,
     /// Wakes the fetcher when this follower has a new request to send.
@@ -195,35 +195,25 @@ impl Hosted {
         (self.topic_id, self.index)
     }
 
-    /// Registers a waiting `fetch` to be woken once, at this partition's next change of `interest`.
+    /// Registers a waiting `fetch` to be woken once, at this partition's next change of `interest`
+    /// that gives it [enough bytes](ParkedFetch::set_min_bytes), or more than `max_bytes` here.
     /// `place` is this partition's index in the fetch, and tells the fetch which partition changed.
     /// To avoid missed wakeups, register first, then read, then wait.
-    pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize, interest: Interest) {
-        let fetch = Arc::downgrade(fetch);
-        let mut parked = self.parked.lock();
-        parked.retain(|it| {
-            it.fetch.strong_count() > 0 && !(it.place == place && it.fetch.ptr_eq(&fetch))
-        });
-        parked.push(Registration {
-            fetch,
-            place,
-            interest,
-        });
+    pub fn wake_on_change(
+        &self,
+        fetch: &Arc<ParkedFetch>,
+        place: usize,
+        interest: Interest,
+        max_bytes: usize,
+    ) {
+        self.parked.lock().insert(fetch, place, interest, max_bytes);
     }
 
-    /// Wakes the fetches that wait for one of `effects`. The others stay registered.
-    fn wake_fetches(&self, effects: &Effects) {
-        self.parked.lock().retain(|registration| {
-            let Some(fetch) = registration.fetch.upgrade() else {
-                return false;
-            };
-            let is_woken = registration.is_woken_by(effects);
-            if is_woken {
-                fetch.wake(registration.place);
-            } else if effects.high_watermark_advanced {
-                fetch.mark(registration.place);
-            }
-            !is_woken
+    /// Makes every registered fetch read this partition again.
+    pub(super) fn wake_fetches(&self) {
+        self.parked.lock().notify(&Effects {
+            replicas_changed: true,
+            ..Effects::default()
         });
     }
 
@@ -265,8 +255,7 @@ impl Hosted {
     /// request can wait on many partitions, so a set is used to count it only once.
     pub(crate) fn note_parked(&self, fetches: &mut HashSet<*const ParkedFetch>) {
         let parked = self.parked.lock();
-        let alive = parked.iter().filter_map(|it| it.fetch.upgrade());
-        let waiting = alive.filter(|fetch| fetch.has_request());
+        let waiting = parked.fetches().filter(|fetch| fetch.has_request());
         fetches.extend(waiting.map(|fetch| Arc::as_ptr(&fetch)));
     }
 
@@ -317,7 +306,8 @@ impl Hosted {
 
     /// Does the non-generic work that follows each change to the partition. It is kept out of
     /// [`Self::step`], which is compiled once for each caller.
-    fn after_step(&self, partition: &mut Partition<AnyDir>, effects: &Effects) {
+    fn after_step(&self, partition: &mut Partition<AnyDir>, effects: &mut Effects) {
+        partition.count_growth(effects);
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
         self.note_damage(partition);
         self.pacing.observe(partition, effects, &self.sinks.clock);
@@ -491,7 +481,7 @@ impl Hosted {
             || effects.role_changed
             || effects.replicas_changed
         {
-            self.wake_fetches(&effects);
+            self.parked.lock().notify(&effects);
         }
         let Effects {
             completed,
@@ -501,6 +491,7 @@ impl Hosted {
             journal_frame,
             write_behind,
             appended: _,
+            growth: _,
             deletions_advanced,
             fetcher_ready,
             needs_load,

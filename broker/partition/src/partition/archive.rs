@@ -110,6 +110,8 @@ impl<D: Dir, T> Partition<D, T> {
             leading.written_from.take_if(|_| !settings.uploads);
             (leading.rewind_to).take_if(|to| remote.end.max(remote.start) <= *to);
             state.is_checkpoint_due |= remote != state.remote;
+            // Both decide which followers may serve a consumer.
+            fx.replicas_changed |= settings != state.settings || remote != state.remote;
             (state.settings, state.remote) = (settings, remote);
             fx.deletions_advanced = true;
         }

@@ -10,6 +10,7 @@ use kuorum_storage::{AppendError, StorageFailure};
 use tokio::sync::oneshot;
 
 use super::error::ProduceError;
+use super::growth::Growth;
 
 /// The sender through which a produce request that waits for replication is told its result.
 pub type ProduceToken = oneshot::Sender<Result<(), ProduceError>>;
@@ -33,6 +34,8 @@ pub struct Effects<T = ProduceToken> {
     pub write_behind: bool,
     /// Records were appended, so followers can fetch them.
     pub appended: bool,
+    /// The bytes that have become readable. Only `Partition::count_growth` sets this.
+    pub growth: Growth,
     /// Waiting DeleteRecords requests should be rechecked: a follower's log start or the set of
     /// live replicas may have changed.
     pub deletions_advanced: bool,
@@ -90,6 +93,7 @@ impl<T> Default for Effects<T> {
             journal_frame: None,
             write_behind: false,
             appended: false,
+            growth: Growth::default(),
             deletions_advanced: false,
             fetcher_ready: false,
             needs_load: false,

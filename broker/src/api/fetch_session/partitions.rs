@@ -112,9 +112,14 @@ impl FetchPartitions {
         self.len == 0
     }
 
+    /// Returns how many partitions have been named, including those that are no longer wanted.
+    pub fn size(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Whether more partitions have been named than a session may hold.
     pub fn is_too_large(&self) -> bool {
-        self.pending.len() > MAX_PARTITIONS
+        self.size() > MAX_PARTITIONS
     }
 
     pub fn mark_all_due(&self) {

@@ -1,5 +1,7 @@
 //! Tests of fetch sessions.
 
+use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
+
 use super::*;
 
 fn key(partition: i32) -> PartitionKey {
@@ -27,7 +29,7 @@ fn ask(id: i32, epoch: i32) -> SessionRequest {
         by_id: true,
         privileged: false,
         read_committed: false,
-        metadata_offset: 0,
+        nearby_hash: 0,
     }
 }
 
@@ -128,7 +130,7 @@ fn when_a_session_reads_every_partition() {
     let rows: [Row; 5] = [
         ("nothing", |_| {}, 4, [0, 0]),
         ("time", |_| {}, 5, [3, 0]),
-        ("metadata", |it| it.metadata_offset = 1, 1, [3, 0]),
+        ("the rack", |it| it.nearby_hash = 1, 1, [3, 0]),
         ("isolation", |it| it.read_committed = true, 1, [3, 0]),
         ("a follower", |it| it.privileged = true, 1, [3, 3]),
     ];
@@ -331,8 +333,76 @@ fn a_session_evicted_during_a_parked_fetch_stays_evicted() {
     let sessions = FetchSessions::new(1);
     let id = opened(&sessions, 2);
     let plan = resumed(&sessions, ask(id, 1), 1);
-    sessions.state.write().sessions.clear();
+    sessions.state.write().close(id);
     assert_eq!(sessions.finish(plan), id);
     let result = sessions.begin(ask(id, 2), vec![], &[], at(1), 0);
     assert_eq!(result.err(), Some(ErrorCode::FetchSessionIdNotFound));
+}
+
+/// Asks for a session of `count` partitions at that time, and returns its id, or 0 for a refusal.
+fn try_open(sessions: &FetchSessions, count: i32, seconds: u64, random: u64) -> i32 {
+    let named = (0..count).map(|partition| wanted(partition, 0)).collect();
+    let plan = sessions.begin(ask(0, 0), named, &[], at(seconds), random);
+    sessions.finish(plan.expect("answered"))
+}
+
+#[test]
+fn the_default_cache_holds_20_000_consumers() {
+    let text = "node.id=1\ncontroller.quorum.voters=1@127.0.0.1:1\nlog.dirs=/unused\n\
+                http.listener=127.0.0.1:0\nlisteners=CLIENT://127.0.0.1:0,INTERNAL://127.0.0.1:0\n\
+                advertised.listeners=CLIENT://127.0.0.1:9092,INTERNAL://127.0.0.1:9102\n";
+    let config = BrokerConfig::load(&parse_properties(text).expect("properties"));
+    let sessions = FetchSessions::new(config.expect("valid").fetch_session_slots);
+    for random in 0..20_000 {
+        assert_ne!(try_open(&sessions, 1, 0, random), 0);
+    }
+    assert!(sessions.state.read().has_room(0, 99 * 20_000));
+}
+
+/// The refusal would block if it locked the cache for writing, or examined a younger session.
+#[test]
+fn a_refusal_examines_only_the_oldest_session() {
+    let sessions = FetchSessions::new(100);
+    let ids = Vec::from_iter((0..100).map(|seconds| try_open(&sessions, 1, seconds, seconds)));
+    let cache = sessions.state.read();
+    let _younger = Vec::from_iter(ids[1..].iter().map(|id| cache.sessions[id].lock()));
+    assert_eq!(try_open(&sessions, 1, 100, 0), 0);
+}
+
+#[test]
+fn a_session_in_use_does_not_shield_an_unused_one() {
+    let sessions = FetchSessions::new(2);
+    let [used, unused] = [0, 1].map(|seconds| try_open(&sessions, 1, seconds, seconds));
+    for epoch in 1..=121 {
+        sessions.finish(resumed(&sessions, ask(used, epoch), epoch as u64));
+        assert_eq!(try_open(&sessions, 1, epoch as u64, 7), 0);
+    }
+    assert_ne!(try_open(&sessions, 1, 122, 7), 0);
+    let cache = sessions.state.read();
+    assert!(cache.sessions.contains_key(&used) && !cache.sessions.contains_key(&unused));
+    assert_eq!(cache.order.lock().len(), 2);
+}
+
+#[test]
+fn all_sessions_together_hold_a_limited_number_of_partitions() {
+    let sessions = FetchSessions::new(10);
+    sessions.state.write().max_partitions = 10;
+    let add = |id, epoch, partition, seconds| {
+        let named = vec![wanted(partition, 0)];
+        let plan = sessions.begin(ask(id, epoch), named, &[], at(seconds), 0);
+        plan.map(|plan| sessions.finish(plan))
+    };
+    let [first, second, _] = [1, 2, 3].map(|random| try_open(&sessions, 3, 0, random));
+    assert_eq!(try_open(&sessions, 2, 1, 4), 0);
+    assert_eq!(add(first, 1, 3, 1), Ok(first));
+    assert_eq!(add(first, 2, 3, 1), Ok(first), "the same partition again");
+    assert_eq!(sessions.cached_partitions(), 10);
+    assert_eq!(add(second, 1, 3, 1), Err(ErrorCode::FetchSessionIdNotFound));
+    assert_eq!(sessions.cached_partitions(), 7);
+    // Both remaining sessions are unused by now, and give way.
+    assert_ne!(try_open(&sessions, 9, 200, 4), 0);
+    assert_eq!(
+        (sessions.counts(), sessions.cached_partitions()),
+        ((1, 2), 9)
+    );
 }

@@ -79,7 +79,7 @@ impl Shell for Hosts {
             index: identity.index,
             directory,
             state: Mutex::new(replica),
-            parked: Mutex::new(Vec::new()),
+            parked: Mutex::default(),
             deletions: Notify::new(),
             fetcher: Mutex::new(None),
             classifier: Mutex::default(),

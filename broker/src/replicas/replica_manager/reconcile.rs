@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use kuorum_metadata::acl::Resource;
+use kuorum_metadata::image::Acls;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::PendingDeletion;
@@ -33,8 +35,27 @@ impl ReplicaManager {
             return;
         }
         let mut applying = self.applying.lock().await;
-        *self.image.lock() = Arc::clone(image);
+        let earlier = std::mem::replace(&mut *self.image.lock(), Arc::clone(image));
         self.reconcile(&mut applying, delta).await;
+        self.recheck_fetches(image.acls().changed_since(earlier.acls()))
+            .await;
+    }
+
+    /// Makes fetches check their permission again for each partition that the `changed` ACLs cover.
+    /// A fetch session would otherwise not read its idle partitions.
+    async fn recheck_fetches(self: &Arc<Self>, changed: Acls) {
+        if changed.is_empty() {
+            return;
+        }
+        let this = Arc::clone(self);
+        let recheck = move || {
+            for hosted in this.all() {
+                if !changed.covering(Resource::topic(&hosted.topic)).is_empty() {
+                    hosted.wake_fetches();
+                }
+            }
+        };
+        blocking(recheck).await;
     }
 
     /// Applies the newest metadata image again. If `delta` is given, only the parts that it lists

@@ -166,6 +166,12 @@ impl<D: Dir> Log<D> {
         self.bytes_after(base).saturating_sub(position)
     }
 
+    /// Returns the base offset of the last segment, and the position of the log end in its file.
+    pub fn end_position(&self) -> (Offset, u64) {
+        let last = self.segments.last();
+        last.map_or((self.start.at, 0), |segment| (segment.base, segment.size))
+    }
+
     /// Prevents a later truncation from changing the file bytes in `range`, which `finish_read` has
     /// just validated and which may still be in transit on a socket. Truncating into a protected
     /// range requires copying the segment, so use this only for committed records, which are rarely

@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use imbl::ordset::DiffItem;
 use imbl::{HashMap, OrdSet};
 use ipnet::IpNet;
 
@@ -144,6 +145,15 @@ impl Acls {
         let patterns = self.indexes[slot(resource.resource_type)].covering(resource.name);
         let rules = patterns.flat_map(|rules| rules.iter());
         rules.map(|rule| &*rule.acl).collect()
+    }
+
+    /// Returns the ACLs that were created or deleted since `earlier`. The cost is proportional to
+    /// their number.
+    #[must_use]
+    pub fn changed_since(&self, earlier: &Self) -> Self {
+        let changes = earlier.all.diff(&self.all);
+        let changed = changes.map(|(DiffItem::Add(acl) | DiffItem::Remove(acl))| &**acl);
+        changed.collect()
     }
 
     fn of_principal<'a>(&'a self, principal: &str) -> impl Iterator<Item = &'a AclBinding> {

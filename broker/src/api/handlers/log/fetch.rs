@@ -10,6 +10,7 @@ mod stream;
 mod turn;
 mod waiting;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +102,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         by_id: version >= TOPIC_IDS_SINCE,
         privileged: requester.is_replica(),
         read_committed: requester.wants_aborted(),
-        metadata_offset: cx.metadata.image().offset(),
+        nearby_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&requester.nearby),
     };
     let now = cx.clock.now().monotonic;
     // The generator has a broker-wide lock, and only a new session needs a random id.

@@ -9,6 +9,7 @@ mod holds;
 mod refusals;
 mod transactions;
 mod visibility;
+mod waiting_fetches;
 
 use std::time::Duration;
 
@@ -857,8 +858,6 @@ async fn a_fetch_waits_for_new_records() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// A partition with too few records is read again when more arrive. An empty one is read again only
-/// after it changes.
 #[tokio::test]
 async fn a_fetch_waits_until_all_its_partitions_have_enough() {
     let broker = TestBroker::with(&[Topic {

@@ -144,14 +144,15 @@ async fn accumulate(
 ) -> Option<()> {
     let (parked, mut bytes) = (Arc::new(ParkedFetch::default()), vec![0; keys.len()]);
     let mut changed: Vec<usize> = (0..keys.len()).collect();
+    parked.set_min_bytes(min_bytes);
     loop {
         for place in changed {
             let key = keys[place];
             let subscription = session
                 .subscribe(*key, || member.group.open_share_partition(key))
                 .ok()?;
-            subscription.wake_on_records(&parked, place);
-            bytes[place] = subscription.available_bytes(min_bytes).await?;
+            bytes[place] = (subscription.available_bytes(min_bytes, &parked, place)).await?;
+            parked.count_read(place, bytes[place], usize::MAX);
         }
         if bytes.iter().sum::<usize>() >= min_bytes {
             return Some(());

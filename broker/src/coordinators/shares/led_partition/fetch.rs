@@ -142,7 +142,7 @@ impl Subscription {
         loop {
             let (changed, scanned) = (partition.changed.notified(), partition.scanned.notified());
             if first.is_some() && !partition.first_fetch.take_changed().is_empty() {
-                self.wake_on_records(&partition.first_fetch, 0);
+                self.wake_on_records(&partition.first_fetch, 0, Interest::HighWatermark);
             }
             if (std::mem::take(&mut is_new) || first.is_some())
                 && let Some(delivery) = partition.acquire(fetch, self.settled_at).await?
@@ -179,18 +179,27 @@ impl Subscription {
         }
     }
 
-    /// Wakes `fetch` once, when the log has more records.
-    pub fn wake_on_records(&self, fetch: &Arc<ParkedFetch>, place: usize) {
-        self.partition
-            .log
-            .hosted
-            .wake_on_change(fetch, place, Interest::HighWatermark);
+    /// Wakes `fetch` once, when the log has enough new records for it.
+    fn wake_on_records(&self, fetch: &Arc<ParkedFetch>, place: usize, interest: Interest) {
+        let hosted = &self.partition.log.hosted;
+        hosted.wake_on_change(fetch, place, interest, usize::MAX);
     }
 
-    /// Returns how many of `min_bytes` a fetch would find, or `None` if waiting would not help.
-    pub async fn available_bytes(&self, min_bytes: usize) -> Option<usize> {
+    /// Returns how many of `min_bytes` a fetch would find, or `None` if waiting would not help. Later
+    /// bytes are counted in `fetch`, at index `place`.
+    pub async fn available_bytes(
+        &self,
+        min_bytes: usize,
+        fetch: &Arc<ParkedFetch>,
+        place: usize,
+    ) -> Option<usize> {
         let partition = &self.partition;
         partition.checked(self.check).await.ok()?;
+        let interest = match partition.refresh().ok()?.version.read_committed {
+            true => Interest::LastStableOffset,
+            false => Interest::HighWatermark,
+        };
+        self.wake_on_records(fetch, place, interest);
         let log = partition.refresh().ok()?;
         let (is_ordered, from) = partition
             .act(|it, _| (it.is_ordered(), it.next_read()))

@@ -192,6 +192,12 @@ impl<'a> Reading<'a> {
             };
             reads.push(read);
         }
+        // A change of the ACLs wakes fetches before it is published, so these results may be stale.
+        if cx.metadata.has_newer_acls(&image) {
+            for pending in due {
+                self.parked.mark(pending.position);
+            }
+        }
         if !on_disk.is_empty() {
             let says_something = bytes > 0 || reads.iter().any(Read::is_urgent);
             tokio::select! {
@@ -210,6 +216,9 @@ impl<'a> Reading<'a> {
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
+        // A read that got none of the available records, such as one that awaits a download, is
+        // repeated at any change.
+        let is_unread = bytes == 0 && self.limits.min_bytes > 1 && is_cut_short();
         let mut deadline = self.began + self.limits.max_wait;
         if (reads.iter()).any(|read| matches!(read, Read::Found(it) if requester.stalls_on(it))) {
             deadline += EMPTY_BATCH_DELAY;
@@ -223,6 +232,14 @@ impl<'a> Reading<'a> {
             let soonest = withheld.into_iter().chain(second_look).min();
             soonest.map_or(deadline, |wait| deadline.min(now + wait))
         });
+        if is_unread {
+            self.parked.set_min_bytes(0);
+        } else if wait_until.is_some() {
+            for (read, pending) in reads.iter().zip(due) {
+                let found = (read.outcome()).map_or(0, |outcome| requester.counted_bytes(outcome));
+                (self.parked).count_read(pending.position, found, pending.wanted.size_limit());
+            }
+        }
         Some(Pass {
             reads,
             bytes,
@@ -334,11 +351,17 @@ fn read_one(
     let (cx, requester, wanted) = (reading.cx, reading.requester, &pending.wanted);
     let hosted = find(cx, image, wanted)?;
     let interest = match requester.reader {
+        Reader::Consumer { .. } if requester.wants_aborted() => Interest::LastStableOffset,
         Reader::Consumer { .. } => Interest::HighWatermark,
         Reader::Replica { .. } if cx.config.follower_reads => Interest::Both,
         Reader::Replica { .. } => Interest::Appends,
     };
-    hosted.wake_on_change(&reading.parked, pending.position, interest);
+    hosted.wake_on_change(
+        &reading.parked,
+        pending.position,
+        interest,
+        wanted.size_limit(),
+    );
     let now = cx.clock.now();
     let limit = match requester.reader {
         Reader::Replica { broker, .. } => hosted.serving_limit(broker),
@@ -359,7 +382,7 @@ fn read_one(
     };
     let mut spec = ReadSpec {
         from_follower: is_near && hears_leader(),
-        max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(budget),
+        max_bytes: wanted.size_limit().min(budget),
         at_least_one: is_first && wait.is_none(),
         ..read_spec(wanted, requester.reader)
     };

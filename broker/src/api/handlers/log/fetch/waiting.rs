@@ -1,6 +1,7 @@
 //! Repeats a fetch's passes over its partitions until it must respond.
 //!
-//! Invariant: the cost depends on the number of changed partitions, not on a session's size.
+//! Invariant: the cost depends on the number of changed partitions, not on a session's size. While
+//! a fetch waits for `min_bytes`, new records are counted and not read.
 
 use std::collections::BTreeMap;
 
@@ -87,6 +88,7 @@ async fn read_until(
     loop {
         let mut share = (!reading.requester.is_replica()).then(|| cx.fetch_memory.take(max_bytes));
         let budget = share.as_ref().map_or(max_bytes, Reservation::bytes);
+        (reading.parked).set_min_bytes(reading.limits.min_bytes.min(budget));
         let mut due = take_due();
         // When memory is short, only the first partition is sure to get records. Shuffle the
         // partitions, so that none is starved, unless a session rotates their order.

@@ -2,13 +2,16 @@
 
 use std::collections::HashSet;
 use std::pin::pin;
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use kuorum_client::{Consumer, ConsumerConfig, StartAt, TopicPartition};
+use kuorum_metadata::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
+use kuorum_metadata::record::ConfigResource;
 
 use super::*;
 use crate::config::CLIENT;
-use crate::testing::registration;
+use crate::testing::{records_of, registration};
 
 const PARTITIONS: i32 = 50;
 
@@ -29,13 +32,17 @@ struct Session {
 
 impl Session {
     async fn open() -> Self {
+        Self::configured(AUDIT).await
+    }
+
+    async fn configured(settings: &str) -> Self {
         let topic = Topic {
             partitions: PARTITIONS,
             configs: &[("acks.durability", "page.cache"), ("retention.ms", "60000")],
             ..Topic::default()
         };
         let mut session = Self {
-            broker: TestBroker::configured(AUDIT, &[topic]).await,
+            broker: TestBroker::configured(settings, &[topic]).await,
             id: 0,
             epoch: 0,
         };
@@ -58,6 +65,7 @@ impl Session {
         };
         request.topics[0].partitions = named.iter().map(entry).collect();
         (request.session_id, request.session_epoch) = (self.id, self.epoch);
+        request.rack_id = "east".to_owned();
         self.epoch += 1;
         request
     }
@@ -122,7 +130,7 @@ async fn min_bytes_adds_up_the_partitions_that_change_during_the_wait() {
         session.write(partition, batch(&[&"x".repeat(1_000)])).await;
     }
     let expected = vec![found(4, 1, 1, 0), found(9, 1, 1, 0)];
-    assert_eq!(waiting.await, (3, expected));
+    assert_eq!(waiting.await, (2, expected));
 }
 
 #[tokio::test]
@@ -175,9 +183,103 @@ async fn an_idle_partition_reports_the_loss_of_its_leader_in_every_response() {
         session.broker.apply_metadata(change).await;
         assert_eq!(waiting.await, (1, moved.clone()));
     }
-    // The first request after a change to the metadata reads every partition.
-    assert_eq!(session.ask(&[]).await, (PARTITIONS as u64, moved.clone()));
+    assert_eq!(session.ask(&[]).await, (1, moved.clone()));
     assert_eq!(session.ask(&[]).await, (1, moved));
+}
+
+/// Denies everybody to read.
+fn denial(resource_type: ResourceType, pattern_type: PatternType, name: &str) -> MetadataRecord {
+    MetadataRecord::Acl(AclBinding {
+        principal: "User:*".to_owned(),
+        resource_type,
+        pattern_type,
+        resource_name: name.to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Deny,
+    })
+}
+
+#[tokio::test]
+async fn a_change_of_the_metadata_is_read_only_in_the_partitions_that_it_concerns() {
+    use PatternType::{Literal, Prefixed};
+    let setting = |resource, name: &str| MetadataRecord::Config {
+        resource,
+        name: name.to_owned(),
+        value: Some("70000".to_owned()),
+    };
+    let in_rack = |rack: &str| {
+        let mut record = registration(3);
+        if let MetadataRecord::RegisterBroker(broker) = &mut record {
+            broker.rack = Some(rack.to_owned());
+        }
+        record
+    };
+    let bills = ConfigResource::Topic("bills".to_owned());
+    let remove_bills = MetadataRecord::RemoveTopic {
+        topic_id: topic_id("bills"),
+    };
+    let all = PARTITIONS as u64;
+    let rows = [
+        (leader_change("bills", None, 1), 0),
+        (setting(bills, "retention.ms"), 0),
+        (
+            setting(ConfigResource::ClusterDefault, "log.retention.ms"),
+            0,
+        ),
+        (remove_bills, 0),
+        (registration(4), 0),
+        (in_rack("west"), 0),
+        (denial(ResourceType::Topic, Literal, "bills"), 0),
+        (denial(ResourceType::Group, Literal, "orders"), 0),
+        (leader_change("orders", Some(1), 1), 1),
+        (in_rack("east"), all),
+        (denial(ResourceType::Topic, Literal, "orders"), all),
+        (denial(ResourceType::Topic, Prefixed, "ord"), all),
+        (denial(ResourceType::Topic, Literal, "*"), all),
+    ];
+    let mut session = Session::open().await;
+    // The session also reads everything at intervals, so time must not pass.
+    tokio::time::pause();
+    let bills = Topic {
+        name: "bills",
+        ..Topic::default()
+    };
+    session.ask(&[]).await;
+    session.broker.apply_metadata(records_of(&bills)).await;
+    for (record, reads) in rows {
+        assert_eq!(session.ask(&[]).await, (0, vec![]), "before {record:?}");
+        session.broker.apply_metadata(vec![record.clone()]).await;
+        assert_eq!(session.ask(&[]).await, (reads, vec![]), "{record:?}");
+    }
+}
+
+#[tokio::test]
+async fn idle_partitions_report_a_denial_or_a_deletion_in_the_next_response() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    allow.everyone.if.no.acl.found=true\n";
+    let denied = denial(ResourceType::Topic, PatternType::Literal, "orders");
+    let deleted = MetadataRecord::RemoveTopic {
+        topic_id: topic_id("orders"),
+    };
+    for (record, error) in [
+        (denied, ErrorCode::TopicAuthorizationFailed),
+        (deleted, ErrorCode::UnknownTopicOrPartition),
+    ] {
+        let mut session = Session::configured(settings).await;
+        let services = Arc::clone(&session.broker.services);
+        let mut image = (*services.metadata.image()).clone();
+        let offset = image.offset() + 1;
+        let delta = image.apply_records(offset, &[record]);
+        let image = Arc::new(image);
+        services.metadata.set_pending(Arc::clone(&image));
+        services.replicas.apply(&image, Some(delta)).await;
+        // This request sees the replicas' wakeups, but not the new image.
+        session.ask(&[]).await;
+        services.metadata.publish(image, offset);
+        let errors = Vec::from_iter(session.ask(&[]).await.1.iter().map(|answer| answer.1));
+        assert_eq!(errors, [error; PARTITIONS as usize]);
+    }
 }
 
 #[tokio::test]

@@ -66,6 +66,30 @@ async fn waiting_fetches_are_served_as_records_arrive() {
 }
 
 #[tokio::test]
+async fn a_fetch_that_waits_for_min_bytes_is_not_woken_by_each_append() {
+    let queue = Queue::new("", &[]).await;
+    let (cx, mut request) = (queue.broker.client(), queue.worker("one").request);
+    // The batches have about 90 bytes.
+    (request.min_bytes, request.max_wait_ms) = (9_000, 60_000);
+    let fetching = tokio::spawn(async move {
+        let (mut fetch, mut polls) = (Box::pin(share_fetch(&cx, request, 2)), 0);
+        let counted = std::future::poll_fn(|context| {
+            polls += 1;
+            fetch.as_mut().poll(context)
+        });
+        (counted.await, polls)
+    });
+    while !fetching.is_finished() {
+        queue.produce(0, "a");
+        sleep(Duration::from_millis(10)).await;
+    }
+    let (response, polls) = fetching.await.unwrap();
+    let bytes = first(&response).records.len();
+    assert!((9_000..9_200).contains(&bytes), "{bytes}");
+    assert!(polls < 20, "{polls}");
+}
+
+#[tokio::test]
 async fn a_fetch_without_min_bytes_does_not_wait() {
     let queue = Queue::new("", &[]).await;
     let mut worker = queue.worker("one");
