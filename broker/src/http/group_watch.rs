@@ -14,6 +14,9 @@ pub mod http;
 mod leaders;
 mod notes;
 mod report;
+#[cfg(test)]
+pub mod samples;
+pub mod series;
 mod shares;
 #[cfg(test)]
 mod tests;

@@ -53,6 +53,7 @@ async fn health(services: WeakServices) -> Response {
     ];
     let unfinished = parts.into_iter().filter(|(_, is_missing)| *is_missing);
     let image = services.metadata.image();
+    let omissions = Vec::from_iter(survey.iter().flat_map(|survey| survey.series_omissions()));
     Json(BrokerHealth {
         listeners: listener_reports(&services),
         security,
@@ -67,6 +68,7 @@ async fn health(services: WeakServices) -> Response {
         share_problems: survey.as_ref().map(|survey| survey.share_problems()),
         group_notes: survey.as_ref().map(|survey| survey.notes(&image)),
         unfinished: unfinished.map(|(name, _)| name.to_owned()).collect(),
+        omissions,
     })
     .into_response()
 }

@@ -16,6 +16,7 @@ mod inspection;
 mod inventory;
 pub(crate) mod metrics;
 mod mirrors;
+mod partitions;
 mod plaintext;
 mod repair;
 mod salvage;
@@ -31,12 +32,10 @@ use axum::middleware::{from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get, routing::post};
 use kuorum_metadata::rpc::internal::{
-    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_PARTITIONS,
-    PartitionReport, PartitionsQuery, ReplicaReport,
+    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_PARTITIONS, PartitionsQuery,
 };
 use kuorum_metadata::rpc::presence::PATH_EXPIRY_TIME;
 use kuorum_process::Supervisor;
-use kuorum_storage::DirtyBytes;
 use kuorum_transport::Accepting;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, OptionalCheck, ReadyQuery, ServeOptions};
@@ -52,7 +51,6 @@ use common::{HttpServices, WeakServices, shutting_down};
 use group_watch::GroupWatch;
 use in_sync::{InSync, Reachable};
 use plaintext::PlaintextNodes;
-use transaction_watch::producers::silent_transactions;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
 /// need only a few.
@@ -115,7 +113,7 @@ fn router(
     let nodes_only = from_fn_with_state(state, guard::nodes_only);
     let registry = services.config.schema_registry.as_ref();
     let internal = Router::new()
-        .route(PATH_PARTITIONS, get(partitions))
+        .route(PATH_PARTITIONS, get(partitions::list))
         .route(PATH_EPOCHS, get(epochs))
         .route(PATH_AUDIT, get(audit))
         .route(PATH_EXPIRY_TIME, post(expiry_time))
@@ -214,105 +212,6 @@ async fn audit(State(services): WeakServices) -> Response {
         Some(services) => Json(services.audit.recent_refusals()).into_response(),
         None => shutting_down(),
     }
-}
-
-/// Responds with the state of the partitions that this broker leads, optionally only for the topic
-/// in the query.
-async fn partitions(
-    State(services): WeakServices,
-    Query(query): Query<PartitionsQuery>,
-) -> Response {
-    let Some(services) = services.upgrade() else {
-        return shutting_down();
-    };
-    let now = services.clock.now();
-    let me = services.membership.id.0;
-    let mut reports: Vec<PartitionReport> = services
-        .replicas
-        .all()
-        .iter()
-        .filter(|hosted| {
-            query
-                .topic
-                .as_deref()
-                .is_none_or(|topic| topic == &*hosted.topic)
-        })
-        .filter_map(|hosted| {
-            let (
-                status,
-                last_stable,
-                silent,
-                epoch_start,
-                size_bytes,
-                dirt,
-                behind,
-                damaged,
-                latest,
-            ) = services.replicas.with(hosted, |partition, _| {
-                let epoch_start = partition.leader()?.epoch_start();
-                let status = partition.status(now);
-                let log = partition.log();
-                let ends = status.followers.iter().map(|follower| follower.log_end);
-                let behind: Vec<Option<u64>> = ends
-                    .map(|end| end.map(|end| log.bytes_after(end)))
-                    .collect();
-                let last_stable = partition.last_stable_offset();
-                let size_bytes = log.size_bytes();
-                let damaged = log.damaged_at();
-                // A mirrored transaction's coordinator is in the source, so it only seems to hang.
-                let silent = match partition.is_mirrored() {
-                    true => Vec::new(),
-                    false => silent_transactions(log.producers(), now.wall),
-                };
-                Some((
-                    status,
-                    last_stable,
-                    silent,
-                    epoch_start,
-                    size_bytes,
-                    partition.dirt(now),
-                    behind,
-                    damaged,
-                    log.latest_timestamp(),
-                ))
-            })?;
-            let mut replicas = vec![ReplicaReport {
-                broker: me,
-                leo: Some(status.log_end.0),
-                bytes_behind: Some(0),
-                last_fetch_ms_ago: Some(0),
-                caught_up_ms_ago: Some(0),
-            }];
-            let followers = status.followers.iter().zip(behind);
-            replicas.extend(followers.map(|(follower, bytes_behind)| ReplicaReport {
-                broker: follower.broker.0,
-                leo: follower.log_end.map(|end| end.0),
-                bytes_behind,
-                last_fetch_ms_ago: follower.last_fetch_ms_ago,
-                caught_up_ms_ago: follower.caught_up_ms_ago,
-            }));
-            Some(PartitionReport {
-                topic: hosted.topic.to_string(),
-                partition: hosted.index,
-                leader_epoch: status.leader_epoch.0,
-                leader_epoch_start_offset: Some(epoch_start.0),
-                log_start_offset: Some(status.log_start.0),
-                high_watermark: Some(status.high_watermark.0),
-                last_stable_offset: Some(last_stable.0),
-                log_end_offset: Some(status.log_end.0),
-                flushed_end_offset: Some(status.flushed_end.0),
-                damaged_offset: damaged.map(|offset| offset.0),
-                latest_timestamp: latest,
-                silent_transactions: silent,
-                size_bytes: Some(size_bytes),
-                dirty_bytes: dirt.map(|dirt| dirt.bytes),
-                dirty_ratio: dirt.map(DirtyBytes::ratio),
-                replicas,
-            })
-        })
-        .collect();
-    reports.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Json(reports).into_response()
 }
 
 /// Responds with the leader epoch history of one partition, or with 404 if this broker does not

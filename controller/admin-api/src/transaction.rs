@@ -75,7 +75,8 @@ pub struct TransactionTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HangingTransactions {
     pub items: Vec<HangingTransaction>,
-    /// Coordinators that did not respond in time. If there are any, the list may be incomplete.
+    /// Leaders and coordinators that did not respond in time. If there are any, the list may be
+    /// incomplete.
     pub unreachable_brokers: Vec<i32>,
     /// Partitions of `__transaction_state` that could not be queried. If there are any, the list
     /// may be incomplete.

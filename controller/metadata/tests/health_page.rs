@@ -82,6 +82,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
             "BROKERS_NOT_INSPECTED",
             "BROKERS_OF_ANOTHER_QUORUM",
             "FENCED_BROKERS",
+            "MONITORING_INCOMPLETE",
             "NO_ACTIVE_BROKER",
             "OUT_OF_FILE_DESCRIPTORS",
             "REPLICA_LIMIT_NEAR",

@@ -78,7 +78,7 @@ async fn partitions(State(open): State<Open>) -> Json<Value> {
     });
     let silent: Vec<_> = silent.collect();
     Json(
-        json!([{ "topic": "payments", "partition": 0, "leader_epoch": 0, "silent_transactions": silent }]),
+        json!([{ "topic": "payments", "partition": 0, "leader_epoch": 0, "latest_timestamp": 1_800_000_000, "silent_transactions": silent }]),
     )
 }
 
@@ -181,6 +181,9 @@ async fn a_hanging_transaction_is_found_and_ended_and_no_other_is_torn() {
     let reason = reasons.find(|reason| reason.code == "HANGING_TRANSACTIONS");
     let cure = &reason.expect("it is one").cure;
     assert!(commands.iter().all(|command| cure.contains(command)));
+    let mut notes = health.notes.iter();
+    let note = notes.find(|note| note.code == "TIMESTAMPS_IN_WRONG_UNIT");
+    assert_eq!(note.expect("it is one").sample, ["payments (seconds)"]);
 
     let here = format!("{place}/transactions");
     for (path, status, code) in [
@@ -207,4 +210,31 @@ async fn a_hanging_transaction_is_found_and_ended_and_no_other_is_torn() {
     assert_eq!(*open.lock(), [(42, BUSY)]);
     let hanging: HangingTransactions = read(&cluster, "/hanging-transactions").await;
     assert_eq!(hanging.items, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_does_not_report_its_partitions_is_named() {
+    let cluster = Cluster::start(1).await;
+    cluster.active().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let router = Router::new()
+        .route(
+            "/internal/v1/health",
+            get(async || Json(json!({ "group_notes": [] }))),
+        )
+        .route(
+            "/internal/v1/partitions",
+            get(async || axum::http::StatusCode::SERVICE_UNAVAILABLE),
+        );
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    cluster.join_at(1, &address).await;
+
+    let hanging: HangingTransactions = read(&cluster, "/hanging-transactions").await;
+    assert_eq!(hanging.unreachable_brokers, [1]);
+    let health: Health = read(&cluster, "/cluster/health").await;
+    let mut reasons = health.reasons.iter();
+    let reason = reasons.find(|reason| reason.code == "BROKERS_NOT_INSPECTED");
+    let sample = &reason.expect("it is one").sample;
+    assert_eq!(*sample, ["broker-1 (missing: partitions and transactions)"]);
 }

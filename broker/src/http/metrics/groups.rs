@@ -12,13 +12,8 @@ use super::gauge;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::http::group_watch::Survey;
+use crate::http::group_watch::series::{GroupKind, MAX_PARTITIONS};
 use crate::metrics::metric_table;
-
-/// The maximum number of (group, partition) pairs that get their own metric series. Further pairs
-/// count only in the per-topic totals.
-const MAX_PARTITIONS: usize = 10_000;
-/// Maximum number of groups with their own series.
-pub(super) const MAX_GROUPS: usize = 10_000;
 
 const STATES: [State; 6] = [
     State::Empty,
@@ -90,39 +85,32 @@ metric_table! {
     }
 }
 
-/// Registers the metric series of each consumer group in `survey`, a snapshot of the groups. If
+/// Registers the metric series of the consumer groups in `survey`, a snapshot of the groups. If
 /// `topic` is given, only that topic is covered.
 pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: Option<&str>) {
     let series = GroupSeries::default();
     series.register(registry);
     let mut exported = 0;
-    let groups = survey
-        .groups
-        .iter()
-        .filter(|it| it.1.summary.share.is_none());
-    for (index, (name, group)) in groups.enumerate() {
-        let labels = [("consumergroup", name.clone())];
-        let has_series = index < MAX_GROUPS;
-        if has_series {
-            series
-                .members
-                .get_or_create(&labels)
-                .set(group.summary.members as i64);
-            series
-                .rebalances
-                .get_or_create(&labels)
-                .inc_by(group.summary.rebalances);
-        }
-        let wanted = |of: &str| topic.is_none_or(|topic| topic == of);
+    let wanted = |of: &str| topic.is_none_or(|topic| topic == of);
+    let groups = survey.select(GroupKind::Consumer, topic);
+    let omitted = groups.omitted.iter().flat_map(|group| &group.partitions);
+    let omitted = omitted.filter(|reading| wanted(&reading.topic));
+    series.omitted.set(omitted.count() as i64);
+    for group in groups.exported {
+        let labels = [("consumergroup", group.summary.name.clone())];
+        series
+            .members
+            .get_or_create(&labels)
+            .set(group.summary.members as i64);
+        series
+            .rebalances
+            .get_or_create(&labels)
+            .inc_by(group.summary.rebalances);
         for reading in group
             .partitions
             .iter()
             .filter(|reading| wanted(&reading.topic))
         {
-            if !has_series {
-                series.omitted.inc();
-                continue;
-            }
             let [group] = labels.clone();
             let of_topic = [group, ("topic", reading.topic.clone())];
             match reading.offset_lag {
@@ -155,5 +143,90 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
                 series.lag_seconds.get_or_create(&labels).set(age / 1_000);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_admin_api::ShareSummary;
+    use kuorum_transport::metrics::MetricsFormat;
+
+    use super::*;
+    use crate::http::group_watch::samples::{group, survey};
+
+    fn scrape(survey: &Survey, topic: Option<&str>) -> String {
+        let mut registry = Registry::default();
+        register_series(&mut registry, survey, topic);
+        super::super::shares::register_series(&mut registry, survey, topic);
+        MetricsFormat::accepted(&axum::http::HeaderMap::new()).encode(&registry)
+    }
+
+    fn omissions(survey: &Survey) -> Vec<(String, bool)> {
+        let omissions = survey.series_omissions().into_iter();
+        omissions
+            .map(|omission| (omission.what, omission.may_hide_problem))
+            .collect()
+    }
+
+    #[test]
+    fn abandoned_groups_displace_neither_members_nor_recent_commits() {
+        let abandoned = || (0..10_000).map(|number| group(&format!("a{number}"), 0, 1));
+        assert_eq!(omissions(&survey(abandoned())), []);
+        let mut assigned = group("y-assigned", 0, 1);
+        assigned.summary.last_commit_ms = Some(1);
+        let survey = survey(abandoned().chain([assigned, group("z-live", 1, 1)]));
+        let text = scrape(&survey, None);
+        for name in ["y-assigned", "z-live"] {
+            let labels = format!("consumergroup=\"{name}\",topic=\"t\"");
+            assert!(
+                text.contains(&format!("unread_age_seconds{{{labels}}} 3600")),
+                "{name}"
+            );
+            assert!(
+                text.contains(&format!("lag_seconds{{{labels},partition=\"0\"}} 3600")),
+                "{name}"
+            );
+        }
+        assert!(text.contains("untold_consumergroup_partitions 2\n"));
+        let note = "2 group(s) without members have no metrics";
+        assert_eq!(omissions(&survey), [(note.to_owned(), false)]);
+    }
+
+    #[test]
+    fn abandoned_share_groups_do_not_displace_one_with_members() {
+        let abandoned = (0..10_000).map(|number| group(&format!("a{number}"), 0, 1));
+        let survey = survey(abandoned.chain([group("z", 1, 1)]).map(|mut group| {
+            group.summary.share = Some(ShareSummary::default());
+            group
+        }));
+        assert!(
+            scrape(&survey, None).contains("unfinished_age_seconds{group=\"z\",topic=\"t\"} 3600")
+        );
+        let note = "1 group(s) without members have no metrics";
+        assert_eq!(omissions(&survey), [(note.to_owned(), false)]);
+    }
+
+    #[test]
+    fn an_omitted_group_with_members_is_noted_and_a_scrape_of_its_topic_has_it() {
+        let mut last = group("z", 1, 1);
+        last.partitions[0].topic = "u".to_owned();
+        let others = (0..10_000).map(|number| group(&format!("a{number}"), 1, 1));
+        let survey = survey(others.chain([last]));
+        let note = "1 group(s) with members have no metrics";
+        assert_eq!(omissions(&survey), [(note.to_owned(), true)]);
+        let series = "lag_sum{consumergroup=\"z\",topic=\"u\"}";
+        let found = [None, Some("u")].map(|topic| scrape(&survey, topic).contains(series));
+        assert_eq!(found, [false, true]);
+    }
+
+    #[test]
+    fn the_partitions_of_groups_with_members_get_their_series_first() {
+        let survey = survey([group("a", 0, 10_000), group("z", 1, 1)]);
+        let text = scrape(&survey, None);
+        assert!(text.contains("lag{consumergroup=\"z\",topic=\"t\",partition=\"0\"} 1\n"));
+        assert!(text.contains("lag_sum{consumergroup=\"a\",topic=\"t\"} 10000\n"));
+        assert!(text.contains("untold_consumergroup_partitions 1\n"));
+        let note = "1 partition(s) of groups count only in the metrics per topic";
+        assert_eq!(omissions(&survey), [(note.to_owned(), false)]);
     }
 }

@@ -6,8 +6,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::groups::MAX_GROUPS;
 use crate::http::group_watch::Survey;
+use crate::http::group_watch::series::GroupKind;
 use crate::metrics::metric_table;
 
 type ByTopic = Family<[(&'static str, String); 2], Gauge>;
@@ -35,15 +35,12 @@ metric_table! {
     }
 }
 
-/// Registers the series of each share group in `survey`, for one topic or all.
+/// Registers the series of the share groups in `survey`, for one topic or all.
 pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: Option<&str>) {
     let series = ShareSeries::default();
     series.register(registry);
-    let groups = survey.groups.iter();
-    for (name, group) in groups
-        .filter(|(_, it)| it.summary.share.is_some())
-        .take(MAX_GROUPS)
-    {
+    for group in survey.select(GroupKind::Share, topic).exported {
+        let name = &group.summary.name;
         let members = group.summary.members as i64;
         series
             .members

@@ -32,9 +32,6 @@ use crate::http::common::{
 const MAX_ITEMS: usize = 1_001;
 /// A producer counts as silent once it has not written for this long.
 const SILENT_MS: i64 = 60_000;
-/// The maximum number of silent transactions that are reported per partition. An open transaction
-/// is silent if its producer has not written for `SILENT_MS`.
-const MAX_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
@@ -43,7 +40,7 @@ pub(super) fn routes() -> Router<Weak<HttpServices>> {
 }
 
 /// Returns the open transactions whose producer has not written for `SILENT_MS`, ordered by start
-/// offset and limited to `MAX_SILENT`. Such transactions hold back `read_committed` consumers.
+/// offset. Such transactions hold back `read_committed` consumers.
 pub(crate) fn silent_transactions(
     producers: &ProducerStates,
     now: Timestamp,
@@ -55,8 +52,7 @@ pub(crate) fn silent_transactions(
         start_offset: start.0,
         idle_ms: now.millis_since(producer.last_append),
     });
-    let silent = open.filter(|open| open.idle_ms >= SILENT_MS);
-    silent.take(MAX_SILENT).collect()
+    open.filter(|open| open.idle_ms >= SILENT_MS).collect()
 }
 
 /// A producer's state. The fields match the admin API.
@@ -234,5 +230,25 @@ mod tests {
             let found: Vec<_> = found.map(|producer| producer.producer_id.0).collect();
             assert_eq!(found, ids, "{query:?}");
         }
+    }
+
+    #[test]
+    fn every_silent_transaction_of_a_partition_is_named() {
+        let mut known = ProducerStates::new();
+        for id in 0..1_001 {
+            let mut bytes = BatchBuilder::new(Codec::None)
+                .producer(ProducerId(id), ProducerEpoch(0), Sequence(0))
+                .transactional()
+                .push(Timestamp(5), None, None, &[])
+                .build()
+                .to_vec();
+            let mut batch = BatchMut::parse(&mut bytes).unwrap();
+            batch.set_base_offset(Offset(id));
+            known.apply(&batch.view(), Timestamp(0));
+        }
+        assert_eq!(
+            silent_transactions(&known, Timestamp(SILENT_MS)).len(),
+            1_001
+        );
     }
 }

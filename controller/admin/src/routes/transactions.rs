@@ -143,8 +143,8 @@ pub(crate) async fn hanging(
     _: Query<NoParameters>,
 ) -> Json<HangingTransactions> {
     let image = admin.quorum.image();
-    admin.broker_client.refresh_reports(&image).await;
-    let mut found = admin.broker_client.hanging(&image).await;
+    let exceptions = admin.broker_client.exceptions(&image).await;
+    let mut found = admin.broker_client.hanging(&image, &exceptions).await;
     found
         .items
         .retain(|it| access.allows(Operation::Read, Resource::topic(&it.topic)));

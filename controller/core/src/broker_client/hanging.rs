@@ -5,7 +5,7 @@
 //! transaction is never reported if it completed in the meantime, or while a coordinator that may
 //! know it is unreachable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kuorum_admin_api::HangingTransaction;
@@ -16,10 +16,10 @@ use kuorum_metadata::rpc::internal::{
 };
 use kuorum_metadata::{BrokerImage, MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, TopicId};
+use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId};
 
-use super::BrokerClient;
 use super::coordinated::partitions_of;
+use super::{BrokerClient, Exceptions};
 
 /// How long a transaction may stay open beyond its timeout before it is reported as hanging. This
 /// gives its coordinator time to abort it.
@@ -29,7 +29,7 @@ const GRACE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hanging {
     pub items: Vec<HangingTransaction>,
-    /// Coordinators that did not answer.
+    /// Leaders and coordinators that did not answer.
     pub unreachable: BTreeSet<BrokerId>,
     /// The partitions of `__transaction_state` that no coordinator reported on.
     pub missing: BTreeSet<PartitionIndex>,
@@ -82,21 +82,19 @@ fn quoted(name: &str) -> String {
 
 impl BrokerClient {
     /// Returns the hanging transactions. The candidates are the open transactions without recent
-    /// writes, which the partition leaders' cached reports list. Each candidate is then checked
-    /// with the transaction coordinators.
-    pub async fn hanging(&self, image: &MetadataImage) -> Hanging {
-        let silent = self.filter_reports(image, |report| {
-            let silent = &report.silent_transactions;
-            (!silent.is_empty()).then(|| silent.clone())
-        });
-        let open = silent.into_iter().flat_map(|(id, index, silent)| {
-            let topic = image.topic_by_id(id);
-            let silent = silent.into_iter();
-            silent.filter_map(move |open| Some((topic?, index, open)))
-        });
+    /// writes, which the leaders have reported in `exceptions`. Each candidate is then checked with
+    /// the transaction coordinators.
+    pub async fn hanging(&self, image: &MetadataImage, exceptions: &Exceptions) -> Hanging {
+        let mut unreachable = exceptions.unreachable.clone();
+        let silent = exceptions.silent.iter();
+        let open =
+            silent.filter_map(|(id, index, open)| Some((image.topic_by_id(*id)?, *index, open)));
         let open: Vec<_> = open.collect();
         if open.is_empty() {
-            return Hanging::default();
+            return Hanging {
+                unreachable,
+                ..Hanging::default()
+            };
         }
         let lookups = open.iter().map(|(topic, index, open)| ProducerLookup {
             producer_id: ProducerId(open.producer_id),
@@ -129,39 +127,24 @@ impl BrokerClient {
                 found.push((topic.id, item));
             }
         }
-        let mut items = self.still_open(image, found).await;
+        let leaders = found
+            .iter()
+            .filter_map(|(id, item)| image.partition(*id, item.partition)?.leader);
+        let leaders = leaders.collect();
+        let again = self.exceptions_of(image, leaders).await;
+        unreachable.extend(holders.unreachable.into_iter().chain(again.unreachable));
+        let silent = again.silent.into_iter();
+        let still_open =
+            BTreeSet::from_iter(silent.map(|(id, index, open)| (id, index, open.start_offset)));
+        found.retain(|(id, item)| still_open.contains(&(*id, item.partition, item.start_offset)));
+        let mut items = Vec::from_iter(found.into_iter().map(|(_, item)| item));
         let location = |item: &HangingTransaction| (item.partition, item.start_offset);
         items.sort_by(|a, b| (&a.topic, location(a)).cmp(&(&b.topic, location(b))));
         Hanging {
             items,
-            unreachable: holders.unreachable,
+            unreachable,
             missing: holders.missing,
         }
-    }
-
-    /// Keeps the transactions that their leaders still report as open.
-    async fn still_open(
-        &self,
-        image: &MetadataImage,
-        found: Vec<(TopicId, HangingTransaction)>,
-    ) -> Vec<HangingTransaction> {
-        let mut topics: BTreeMap<TopicId, Vec<HangingTransaction>> = BTreeMap::new();
-        for (topic_id, item) in found {
-            topics.entry(topic_id).or_default().push(item);
-        }
-        let mut open = Vec::new();
-        for (topic_id, items) in topics {
-            let indexes: Vec<_> = items.iter().map(|item| item.partition).collect();
-            let survey = self.survey(image, topic_id, &indexes).await;
-            open.extend(items.into_iter().filter(|item| {
-                let report = survey.reports.get(&item.partition);
-                let mut now = report
-                    .into_iter()
-                    .flat_map(|(it, _)| &it.silent_transactions);
-                now.any(|now| now.start_offset == item.start_offset)
-            }));
-        }
-        open
     }
 
     /// Looks up the transactional ids of these producers on every coordinator.

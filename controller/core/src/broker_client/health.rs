@@ -1,4 +1,4 @@
-//! Asks each broker once for everything that the health report needs.
+//! Asks each broker once for its section of the health report.
 //!
 //! Invariant: a failed request is never mistaken for an empty report.
 
@@ -125,6 +125,7 @@ impl BrokerClient {
             share_problems: shares.flatten(),
             group_notes: stuck.map(|page| page.items.into_iter().filter_map(stuck_note).collect()),
             unfinished,
+            omissions: Vec::new(),
         }
     }
 

@@ -7,6 +7,7 @@ mod archive_check;
 mod archive_points;
 mod audit;
 mod coordinated;
+mod exceptions;
 mod groups;
 mod hanging;
 mod health;
@@ -33,7 +34,7 @@ use kuorum_metadata::rpc::internal::{
     EpochReport, EpochsQuery, PATH_EPOCHS, PATH_PARTITIONS, PartitionReport, PartitionsQuery,
 };
 use kuorum_metadata::{BrokerImage, MetadataImage};
-use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex, Timestamp, TopicId};
+use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex, TopicId};
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::{Client, RequestBuilder, read_body};
 use parking_lot::Mutex;
@@ -41,6 +42,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 pub use coordinated::{Coordinated, Merged};
+pub use exceptions::Exceptions;
 pub use hanging::Hanging;
 pub use health::{BrokerReport, HealthReports};
 pub use mirrors::{MirrorReports, current_mirror_reports};
@@ -52,10 +54,10 @@ pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum response size.
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
-/// Maximum number of cached partition reports, each of which is the state of one partition as its
-/// leader last reported it. The cache lets the admin API show the last known state of a partition
-/// that has no leader.
-const MAX_CACHED_REPORTS: usize = 20_000;
+/// How many partition reports one request asks for.
+const REPORTS_PER_PAGE: usize = 5_000;
+/// The size limit for a page of partition reports. Older brokers return all of them in one page.
+const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// The reports gathered from partition leaders.
 #[derive(Clone, Debug, Default)]
@@ -68,6 +70,8 @@ pub struct Survey {
     pub unreachable: BTreeSet<BrokerId>,
 }
 
+/// The state of each partition of the metadata as its leader last reported it. The cache lets the
+/// admin API show the last known state of a partition that has no leader.
 type ReportCache = HashMap<(TopicId, PartitionIndex), CachedReport>;
 
 /// The last report from a partition's leader.
@@ -85,6 +89,15 @@ pub(crate) enum QueryResult<T> {
     NotFound,
     /// The request timed out or failed.
     Failed,
+}
+
+impl<T> QueryResult<T> {
+    fn found(self) -> Option<T> {
+        match self {
+            Self::Found(found) => Some(found),
+            Self::NotFound | Self::Failed => None,
+        }
+    }
 }
 
 /// A client for querying brokers. Clones share the report cache.
@@ -131,13 +144,19 @@ impl BrokerClient {
         }
         let requests = led.into_iter().map(|(broker, indexes)| async move {
             let result = match image.broker(broker) {
-                Some(image) => self.fetch_reports(image, Some(&topic.name)).await,
-                None => None,
+                Some(image) => {
+                    let query = PartitionsQuery {
+                        topic: Some(topic.name.clone()),
+                        ..PartitionsQuery::default()
+                    };
+                    self.fetch_reports(image, query).await
+                }
+                None => QueryResult::Failed,
             };
             (broker, indexes, result)
         });
         for (broker, indexes, result) in join_all(requests).await {
-            let Some(result) = result else {
+            let QueryResult::Found(result) = result else {
                 survey.unreachable.insert(broker);
                 continue;
             };
@@ -163,16 +182,16 @@ impl BrokerClient {
     ) {
         let at = self.clock.now().monotonic;
         let mut cache = self.cache.lock();
-        if cache.len() > MAX_CACHED_REPORTS {
+        // Forget deleted topics before the cache has to grow.
+        if cache.len() + partitions.len() > cache.capacity() {
             cache.retain(|(topic_id, _), _| image.topic_by_id(*topic_id).is_some());
         }
         for index in partitions {
             match survey.reports.get(index) {
-                Some((report, _)) if cache.len() <= MAX_CACHED_REPORTS => {
+                Some((report, _)) => {
                     let report = report.clone();
                     cache.insert((topic_id, *index), CachedReport { report, at });
                 }
-                Some(_) => {}
                 None => {
                     let leaderless = image
                         .partition(topic_id, *index)
@@ -209,30 +228,10 @@ impl BrokerClient {
 
     /// Returns the partitions whose current leader last reported log corruption, with the offset.
     pub fn damaged(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, i64)> {
-        self.filter_reports(image, |report| report.damaged_offset)
-    }
-
-    /// Returns the partitions whose current leader's latest report says that record timestamps
-    /// appear to be in a unit other than milliseconds.
-    pub fn wrong_unit_timestamps(
-        &self,
-        image: &MetadataImage,
-    ) -> Vec<(TopicId, PartitionIndex, Timestamp)> {
-        let odd = |time: &Timestamp| time.wrong_unit().is_some();
-        self.filter_reports(image, |report| report.latest_timestamp.filter(odd))
-    }
-
-    fn filter_reports<T>(
-        &self,
-        image: &MetadataImage,
-        wanted: impl Fn(&PartitionReport) -> Option<T>,
-    ) -> Vec<(TopicId, PartitionIndex, T)> {
         let cache = self.cache.lock();
         let found = cache.iter().filter_map(|((topic_id, index), known)| {
-            let found = wanted(&known.report)?;
-            let now = image.partition(*topic_id, *index)?;
-            let is_leader = now.leader.is_some() && now.leader_epoch.0 == known.report.leader_epoch;
-            is_leader.then_some((*topic_id, *index, found))
+            let offset = known.report.damaged_offset?;
+            is_current(image, *topic_id, &known.report).then_some((*topic_id, *index, offset))
         });
         found.collect()
     }
@@ -241,12 +240,12 @@ impl BrokerClient {
     /// loses its leader.
     pub async fn refresh_reports(&self, image: &MetadataImage) {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let requests = brokers.map(|broker| self.fetch_reports(broker, None));
+        let requests = brokers.map(|broker| self.fetch_reports(broker, PartitionsQuery::default()));
         let results = join_all(requests).await;
         let at = self.clock.now().monotonic;
         let mut cache = self.cache.lock();
         cache.retain(|(topic_id, index), _| image.partition(*topic_id, *index).is_some());
-        for report in results.into_iter().flatten().flatten() {
+        for report in results.into_iter().filter_map(QueryResult::found).flatten() {
             let Some(topic) = image.topic(&report.topic) else {
                 continue;
             };
@@ -254,23 +253,40 @@ impl BrokerClient {
             let older = cache
                 .get(&key)
                 .is_some_and(|known| known.report.leader_epoch > report.leader_epoch);
-            if !older && (cache.len() < MAX_CACHED_REPORTS || cache.contains_key(&key)) {
+            if !older {
                 cache.insert(key, CachedReport { report, at });
             }
         }
     }
 
-    /// Fetches a broker's partition reports for one topic, or for all partitions it leads.
+    /// Fetches all pages of the partition reports that `query` selects.
     async fn fetch_reports(
         &self,
         broker: &BrokerImage,
-        topic: Option<&str>,
-    ) -> Option<Vec<PartitionReport>> {
-        let query = PartitionsQuery {
-            topic: topic.map(str::to_owned),
-        };
-        self.fetch_json(self.client.get(broker, PATH_PARTITIONS).query(&query))
-            .await
+        mut query: PartitionsQuery,
+    ) -> QueryResult<Vec<PartitionReport>> {
+        query.limit = Some(REPORTS_PER_PAGE);
+        let mut reports = Vec::new();
+        loop {
+            let request = self.client.get(broker, PATH_PARTITIONS).query(&query);
+            let bytes = match self.send_limited(request, TIMEOUT, MAX_PAGE_BYTES).await {
+                QueryResult::Found(bytes) => bytes,
+                QueryResult::NotFound => return QueryResult::NotFound,
+                QueryResult::Failed => return QueryResult::Failed,
+            };
+            let Ok(mut page) = serde_json::from_slice::<Vec<PartitionReport>>(&bytes) else {
+                return QueryResult::Failed;
+            };
+            // An older broker ignores the position and the limit, and returns everything again.
+            page.retain(|report| query.selects(&report.topic, report.partition));
+            let last = page.last().filter(|_| page.len() == REPORTS_PER_PAGE);
+            let next = last.map(|report| (report.topic.clone(), report.partition));
+            reports.extend(page);
+            match next {
+                Some(next) => (query.after_topic, query.after_partition) = next,
+                None => return QueryResult::Found(reports),
+            }
+        }
     }
 
     async fn fetch_json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Option<T> {
@@ -341,4 +357,10 @@ impl BrokerClient {
             () = self.clock.sleep(timeout) => QueryResult::Failed,
         }
     }
+}
+
+/// Whether `report` comes from the partition's current leader.
+fn is_current(image: &MetadataImage, topic_id: TopicId, report: &PartitionReport) -> bool {
+    let partition = image.partition(topic_id, report.partition);
+    partition.is_some_and(|now| now.leader.is_some() && now.leader_epoch.0 == report.leader_epoch)
 }

@@ -712,6 +712,14 @@ codes! {
         remedy: "raise the open file limit (ulimit -Hn) and restart these brokers, or add brokers",
         details: "See [the limit](operations.md#how-many-replicas).",
     }
+    MonitoringIncomplete = "MONITORING_INCOMPLETE", Notice, Cluster {
+        meaning: "these nodes have more to report than their limits allow, so the metrics or this report leave \
+            something out",
+        remedy: "delete unused groups (`kuorum groups delete`) or add brokers; `kuorum groups list` has the lag of \
+            every group. If findings are left out, fix those that are listed, and the others appear",
+        details: "The note raises no alert if it concerns only groups without members, per-partition series, or \
+            further items of a finding that is listed. See [the limits](monitoring.md#limits).",
+    }
     BalancerBlocked = "BALANCER_BLOCKED", Notice, Cluster {
         meaning: "the balancer cannot move some replicas",
         remedy: "`kuorum balancer` says why and what to do",

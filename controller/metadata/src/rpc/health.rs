@@ -37,6 +37,40 @@ pub struct BrokerHealth<P> {
     /// Describes each part of this health report that failed or timed out. A failure of
     /// `group_notes` is not listed here.
     pub unfinished: Vec<String>,
+    /// What the broker's limits leave out of this report and of its metrics.
+    pub omissions: Vec<Omission>,
+}
+
+/// Something that a limit leaves out of the health report or the metrics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    /// What is left out. The text names no group or topic.
+    pub what: String,
+    /// Whether a finding or an alert may be missing, and not just a detail or part of a count.
+    pub may_hide_problem: bool,
+}
+
+impl Omission {
+    /// Describes `count` omitted items, which `what` names. Returns `None` if there are none.
+    pub fn of(count: usize, what: &str, may_hide_problem: bool) -> Option<Self> {
+        (count > 0).then(|| Self {
+            what: format!("{count} {what}"),
+            may_hide_problem,
+        })
+    }
+
+    /// Shortens `list` to `max` items, and describes the items that were removed.
+    #[must_use]
+    pub fn truncate<T>(
+        list: &mut Vec<T>,
+        max: usize,
+        what: &str,
+        may_hide_problem: bool,
+    ) -> Option<Self> {
+        let count = list.len().saturating_sub(max);
+        list.truncate(max);
+        Self::of(count, what, may_hide_problem)
+    }
 }
 
 /// How much data a broker's out-of-sync replicas must still fetch from their leaders.

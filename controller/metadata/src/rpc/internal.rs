@@ -88,10 +88,27 @@ pub fn with_id(path: &str, id: &str) -> String {
     path.replace("{id}", id)
 }
 
-/// Selects one topic, or all.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Selects the partitions to report, which are sorted by topic and index. Brokers up to 0.5.0 read
+/// only `topic`, and return all of the partitions that it selects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PartitionsQuery {
+    /// Selects one topic.
     pub topic: Option<String>,
+    /// Selects the partitions that have a silent transaction or a timestamp in the wrong unit.
+    pub exceptions: bool,
+    /// The last partition of the previous page.
+    pub after_topic: String,
+    pub after_partition: PartitionIndex,
+    pub limit: Option<usize>,
+}
+
+impl PartitionsQuery {
+    /// Whether a partition is in the selected topic, and comes after the previous page.
+    pub fn selects(&self, topic: &str, partition: PartitionIndex) -> bool {
+        self.topic.as_deref().is_none_or(|wanted| wanted == topic)
+            && (topic, partition) > (self.after_topic.as_str(), self.after_partition)
+    }
 }
 
 /// A partition as its leader sees it.

@@ -1,19 +1,9 @@
 //! Reports open transactions that no coordinator will end.
 
 use kuorum_admin_api::HangingTransaction;
-use kuorum_metadata::MetadataImage;
 use kuorum_metadata::health::HealthCode;
 
 use super::finding::{Finding, Item, Subject};
-use crate::Admin;
-
-pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<Finding> {
-    if !admin.active.may_decide() {
-        return Vec::new();
-    }
-    let hanging = admin.broker_client.hanging(image).await;
-    vec![finding(&hanging.items)]
-}
 
 pub(super) fn finding(hanging: &[HangingTransaction]) -> Finding {
     let count = hanging.len();

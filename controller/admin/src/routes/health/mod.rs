@@ -26,7 +26,9 @@ mod machines;
 mod metadata;
 pub(super) mod mirrors;
 mod notes;
+mod omissions;
 mod orphans;
+mod partitions;
 mod quorum;
 mod racks;
 mod rebuilt_files;
@@ -81,6 +83,7 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     metadata::check,
     mirrors::check,
     notes::check,
+    omissions::check,
     orphans::check,
     racks::check,
     racks::notes::check,
@@ -88,7 +91,6 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     replication::check,
     share_groups::check,
     silent_brokers::check,
-    timestamps::check,
     truncations::check,
     unconfirmed_brokers::check,
 ];
@@ -120,13 +122,20 @@ async fn examine(admin: &Admin) -> Vec<Finding> {
 
 async fn run_checks(admin: &Admin) -> Vec<Finding> {
     let image = &*admin.quorum.image();
-    let (voters, brokers, controllers, hanging, balancer) = tokio::join!(
+    let (voters, mut brokers, controllers, (of_partitions, unexamined), balancer) = tokio::join!(
         Box::pin(voters::check(admin)),
         Box::pin(admin.broker_client.health(image)),
         Box::pin(security::controller_reports(admin)),
-        Box::pin(hanging_transactions::check(admin, image)),
+        Box::pin(partitions::check(admin, image)),
         Box::pin(balancer::check(admin, image)),
     );
+    for broker in unexamined {
+        if let Some(report) = brokers.answered.get_mut(&broker) {
+            report
+                .unfinished
+                .push("partitions and transactions".to_owned());
+        }
+    }
     let silent = voters.iter().filter(|voter| !voter.responds());
     let mut findings = quorum::findings(
         admin.active.may_decide(),
@@ -148,7 +157,7 @@ async fn run_checks(admin: &Admin) -> Vec<Finding> {
             brokers: &brokers,
         };
         findings.extend(CHECKS.iter().flat_map(|check| check(&cx)));
-        findings.extend(hanging.into_iter().chain(balancer));
+        findings.extend(of_partitions.into_iter().chain(balancer));
         findings.extend(security::check(&cx, controllers));
         findings.extend(disks::findings(&admin.active.impairments(), &voters));
         findings.extend(voters::note(&admin.quorum.status()));

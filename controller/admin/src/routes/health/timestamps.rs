@@ -6,13 +6,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::health::HealthCode;
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
-use super::Context;
 use super::finding::{Finding, Item};
-
-pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let found = cx.admin.broker_client.wrong_unit_timestamps(cx.image);
-    vec![finding(cx.image, found)]
-}
 
 pub(super) fn finding(
     image: &MetadataImage,
