@@ -1,20 +1,25 @@
-//! Log compaction for topics with `cleanup.policy=compact`, one log at a time, dirtiest first.
+//! Log compaction for topics with `cleanup.policy=compact`: finds the logs that are due, and runs
+//! one round of a log's compaction. [`dispatcher`] starts the rounds in the order of [`schedule`].
 //!
-//! Invariant: requests never wait for a compaction pass. The cleaner reads and writes on its own
-//! thread, and does no disk I/O under a partition's lock, except to roll a segment, or to split one
-//! on a full disk.
+//! Invariant: requests never wait for compaction. The cleaner reads and writes on its own threads,
+//! and does no disk I/O under a partition's lock, except to roll a segment, or to split one on a
+//! full disk.
 
+mod dispatcher;
 mod pacer;
 mod policy;
+mod schedule;
 mod space_limit;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::{BrokerId, Offset};
+use kuorum_metadata::image::is_internal_topic;
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::{BrokerId, Now, Offset};
 use kuorum_storage::{AnyDir, Compaction, CompactionError, Dir};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
@@ -23,26 +28,24 @@ use tracing::{info, warn};
 use crate::cluster::MetadataCache;
 use crate::cluster::freshness::Freshness;
 use crate::metrics::Metrics;
-use crate::replicas::disk_threads::blocking;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
+use dispatcher::Dispatcher;
+pub use pacer::Load;
 use pacer::Pacer;
-use policy::{Backlog, Policy};
-use space_limit::Allowance;
+use policy::Backlog;
+use schedule::DueLog;
+use space_limit::{Allowance, MARGIN_BYTES};
 
-/// The minimum sleep between passes.
-const MIN_SLEEP: Duration = Duration::from_millis(10);
-
-/// How soon a waiting cleaner notices a changed `log.cleaner.backoff.ms`.
-const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The time limit for scanning old segments to learn when their tombstones expire. Once a cleaner
-/// pass has scanned for this long, it starts no further segment.
+/// The time limit for scanning old segments to learn when their tombstones expire. Once a job has
+/// scanned for this long, it starts no further segment.
 const SCAN_TIME: Duration = Duration::from_secs(15);
 
 /// The `log.cleaner` settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
+    /// `log.cleaner.threads`
+    pub threads: usize,
     /// `log.cleaner.backoff.ms`
     pub backoff: Duration,
     /// `log.cleaner.dedupe.buffer.size`
@@ -59,7 +62,10 @@ pub struct LogCleaner {
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
     pub metrics: Arc<Metrics>,
-    pub freshness: Freshness,
+    /// `false` in simulations, which stay deterministic only if the cleaner does one thing at a
+    /// time.
+    pub has_threads: bool,
+    pub load: Load,
     /// The log cleaner's settings from the broker's config file. Dynamic broker configs override
     /// them.
     pub file: Settings,
@@ -67,50 +73,25 @@ pub struct LogCleaner {
 
 impl LogCleaner {
     /// Runs until `stop` is cancelled.
-    pub async fn run(self, stop: CancellationToken) {
-        let this = Arc::new(self);
-        let mut policy = Policy::default();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = this.back_off() => {}
-            }
-            let cleaner = Arc::clone(&this);
-            let mut due = blocking(move || cleaner.due()).await;
-            let confirmation = stop.run_until_cancelled(this.freshness.confirm("compaction"));
-            if !due.is_empty() && confirmation.await != Some(true) {
-                due.clear();
-            }
-            let (cleaner, stopped) = (Arc::clone(&this), stop.clone());
-            policy = blocking(move || cleaner.pass(due, policy, &stopped)).await;
-        }
+    pub async fn run(self, freshness: Freshness, stop: CancellationToken) {
+        let confirm = || freshness.confirm("compaction");
+        Dispatcher::new(self, confirm, stop).run().await;
     }
 
-    /// Waits for `log.cleaner.backoff.ms`, which may change meanwhile.
-    async fn back_off(&self) {
-        let mut waited = Duration::ZERO;
-        loop {
-            let left = self.settings().backoff.saturating_sub(waited);
-            tokio::time::sleep(left.clamp(MIN_SLEEP, SETTINGS_INTERVAL)).await;
-            if left <= SETTINGS_INTERVAL {
-                return;
-            }
-            waited += SETTINGS_INTERVAL;
-        }
-    }
-
-    /// Runs one pass, and returns the policy for the next.
-    fn pass(&self, due: Vec<Arc<Hosted>>, policy: Policy, stop: &CancellationToken) -> Policy {
-        let (limit, backlog) = (|| self.settings().bytes_per_second, || self.backlog());
-        let mut pacer = Pacer::new(policy, &limit, &self.clock, &self.metrics, &backlog, stop);
-        self.clean(due, self.settings(), &mut pacer);
-        pacer.into_policy()
+    /// Runs `work` within its share of the rate limit.
+    fn paced<R>(&self, stop: &CancellationToken, work: impl FnOnce(&mut Pacer<'_>) -> R) -> R {
+        let limit = || self.settings().bytes_per_second;
+        let mut pacer = Pacer::new(&self.load, &limit, &self.clock, &self.metrics, stop);
+        let result = work(&mut pacer);
+        pacer.finish();
+        result
     }
 
     fn settings(&self) -> Settings {
         let (image, file) = (self.metadata.image(), self.file);
         let millis = u64::try_from(file.backoff.as_millis()).unwrap_or(u64::MAX);
         Settings {
+            threads: image.live_number(self.me, "log.cleaner.threads", file.threads),
             backoff: Duration::from_millis(image.live_number(
                 self.me,
                 "log.cleaner.backoff.ms",
@@ -129,48 +110,50 @@ impl LogCleaner {
         }
     }
 
-    /// Returns the logs that are due for compaction, highest dirty ratio first.
-    fn due(&self) -> Vec<Arc<Hosted>> {
-        let mut due = self.replicas.all_current();
-        for hosted in &due {
+    /// Returns the logs outside `scheduled` that are due for compaction, highest dirty ratio first.
+    fn due(&self, scheduled: &BTreeSet<Key>) -> Vec<DueLog> {
+        let mut due = Vec::new();
+        for hosted in self.replicas.all_current() {
             let now = self.clock.earliest_now();
             hosted.try_with(|partition, fx| partition.roll_for_compaction(now, fx));
-        }
-        due.retain(|hosted| self.plan(hosted).is_some());
-        due.sort_by_cached_key(|hosted| {
-            let dirty = self.plan(hosted).map_or(0.0, |round| round.dirty());
-            Reverse((dirty * 1e6) as u32)
-        });
-        due
-    }
-
-    /// Compacts each log in `due`, unless its current settings no longer call for compaction.
-    fn clean(&self, due: Vec<Arc<Hosted>>, settings: Settings, pacer: &mut Pacer<'_>) {
-        for hosted in due {
-            pacer.begin_log(&hosted);
-            match self.compact(&hosted, settings, pacer) {
-                // `compact` returns `false` if the log was truncated during compaction. That needs
-                // no handling, because the cleaner's next pass tries again.
-                Ok(_) => {}
-                Err(CompactionError::Damaged(at)) => hosted.with(|it, _| it.log().suspect(at)),
-                Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {
-                    return;
-                }
-                Err(error) => {
-                    let (topic, partition) = (&*hosted.topic, hosted.index);
-                    warn!(topic, partition, cause = %error, "a log cannot be compacted now; it stays as it is");
-                }
+            let plan = |now| hosted.try_with(|partition, _| partition.plan_compaction(now))?;
+            if !scheduled.contains(&hosted.key())
+                && let Some(round) = self.if_due(&hosted, plan)
+            {
+                due.push(((round.dirty() * 1e6) as u32, due_log(&hosted, &round)));
             }
         }
-        self.scan_horizons(pacer);
+        due.sort_by_key(|(dirty_ppm, _)| Reverse(*dirty_ppm));
+        due.into_iter().map(|(_, log)| log).collect()
+    }
+
+    /// Runs one round of a log's compaction, unless its current settings no longer call for it.
+    /// Returns the log if the key map filled up and the log is still due.
+    fn clean(&self, key: Key, keys_bytes: usize, pacer: &mut Pacer<'_>) -> Option<DueLog> {
+        let hosted = self.replicas.get(key.0, key.1)?;
+        pacer.begin_log(&hosted);
+        match self.compact(&hosted, keys_bytes, pacer) {
+            Ok(Round::MapFull) => return Some(due_log(&hosted, &self.plan(&hosted)?)),
+            // The next check finds an abandoned log again if it is still due.
+            Ok(Round::Complete | Round::Abandoned) => {}
+            Err(CompactionError::Damaged(at)) => hosted.with(|it, _| it.log().suspect(at)),
+            Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => {
+                let (topic, partition) = (&*hosted.topic, hosted.index);
+                warn!(topic, partition, cause = %error, "a log cannot be compacted now; it stays as it is");
+            }
+        }
+        None
     }
 
     /// Scans segments written before this process started, to find when their tombstones expire.
-    /// Stops after `SCAN_TIME`, so that large logs do not delay the next compaction.
-    fn scan_horizons(&self, pacer: &mut Pacer<'_>) {
+    /// Skips the logs in `scheduled`, and stops after `SCAN_TIME`, so that large logs do not delay
+    /// the next compaction.
+    fn scan_horizons(&self, scheduled: &BTreeSet<Key>, pacer: &mut Pacer<'_>) {
         let end = self.clock.now().monotonic + SCAN_TIME;
-        for hosted in self.replicas.all() {
-            pacer.begin_log(&hosted);
+        let all = self.replicas.all();
+        for hosted in all.iter().filter(|it| !scheduled.contains(&it.key())) {
+            pacer.begin_log(hosted);
             while !hosted.hangs()
                 && self.clock.now().monotonic < end
                 && let Some(Some(scan)) = hosted.try_with(|it, _| it.plan_horizon_scan())
@@ -182,12 +165,14 @@ impl LogCleaner {
                     {
                         return;
                     }
+                    // A segment that another thread has split meanwhile only seems to end early.
+                    Err(_) if !hosted.with(|it, _| it.log().is_scan_current(&scan)) => break,
                     Err(CompactionError::Damaged(at)) => {
                         hosted.with(|it, _| it.log().suspect(at));
                         break;
                     }
                     Err(error) => {
-                        warn_unscanned(&hosted, &error);
+                        warn_unscanned(hosted, &error);
                         break;
                     }
                 };
@@ -218,13 +203,23 @@ impl LogCleaner {
         backlog
     }
 
+    /// Plans a round if one is due. Waits for the partition's lock.
     fn plan(&self, hosted: &Arc<Hosted>) -> Option<Compaction<AnyDir>> {
+        let plan = |now| hosted.with(|partition, _| partition.plan_compaction(now));
+        self.if_due(hosted, plan)
+    }
+
+    /// Returns the round that `plan` gives, if it is due and the replica may be compacted now.
+    fn if_due(
+        &self,
+        hosted: &Hosted,
+        plan: impl FnOnce(Now) -> Option<Compaction<AnyDir>>,
+    ) -> Option<Compaction<AnyDir>> {
         let now = self.clock.earliest_now();
         if hosted.hangs() || now.monotonic < hosted.damage.lock().is_source_until {
             return None;
         }
-        let round = hosted.try_with(|partition, _| partition.plan_compaction(now))??;
-        let round = round.with_horizons_from(self.clock.wall());
+        let round = plan(now)?.with_horizons_from(self.clock.wall());
         let round = match self.all_are_in_sync(hosted) {
             true => round,
             false => round.with_all_tombstones(),
@@ -265,35 +260,35 @@ impl LogCleaner {
         Ok(())
     }
 
-    /// Compacts one log. Returns `false` if it is no longer due, or was truncated meanwhile.
+    /// Compacts as much of a log as a key map of `keys_bytes` covers.
     fn compact(
         &self,
         hosted: &Arc<Hosted>,
-        settings: Settings,
+        keys_bytes: usize,
         pacer: &mut Pacer<'_>,
-    ) -> Result<bool, CompactionError> {
+    ) -> Result<Round, CompactionError> {
         let (began, allowance) = (self.clock.now().monotonic, Allowance::new(hosted.space()));
         if allowance.segment_bytes.is_some() && self.plan(hosted).is_some() {
             self.split(hosted, allowance, pacer)?;
         }
         let Some(round) = self.plan(hosted) else {
-            return Ok(false);
+            return Ok(Round::Abandoned);
         };
         let round = round.with_segments_up_to(allowance.segment_bytes.unwrap_or(u64::MAX));
         let size = || hosted.with(|partition, _| partition.stats().size_bytes);
         let before = size();
-        let mut rewriting = round.learn_keys(settings.keys_bytes, &mut *pacer)?;
+        let mut rewriting = round.learn_keys(keys_bytes, &mut *pacer)?;
         while let Some(compacted) = rewriting.next(allowance.limit(&mut *pacer))? {
             let is_valid = self
                 .replicas
                 .maintain(hosted, |it, fx| it.begin_install_compacted(compacted, fx));
             if !is_valid || hosted.with(|it, _| it.log().failure().is_some()) {
-                return Ok(false);
+                return Ok(Round::Abandoned);
             }
             allowance.wait_for_room(&mut *pacer)?;
         }
         if !hosted.with(|partition, _| partition.finish_compaction(&rewriting)) {
-            return Ok(false);
+            return Ok(Round::Abandoned);
         }
         let took = self.clock.now().monotonic.since(began);
         info!(
@@ -305,7 +300,28 @@ impl LogCleaner {
             ?took,
             "compacted a log"
         );
-        Ok(true)
+        Ok(match rewriting.is_map_full() {
+            true => Round::MapFull,
+            false => Round::Complete,
+        })
+    }
+}
+
+/// How a round of compaction ended.
+enum Round {
+    Complete,
+    /// Dirty records are left, because their keys did not fit.
+    MapFull,
+    /// The log was no longer due, or was truncated meanwhile.
+    Abandoned,
+}
+
+fn due_log(hosted: &Hosted, round: &Compaction<AnyDir>) -> DueLog {
+    DueLog {
+        key: hosted.key(),
+        directory: hosted.directory,
+        is_internal: is_internal_topic(&hosted.topic),
+        copy_bytes: round.copy_bytes() + MARGIN_BYTES,
     }
 }
 

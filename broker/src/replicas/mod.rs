@@ -71,6 +71,8 @@ pub(crate) struct ReplicaServices {
     clock: Clock,
     metrics: Arc<Metrics>,
     reclaim_threads: usize,
+    /// Whether disk work may run on several threads at once, which simulations rule out.
+    has_threads: bool,
 }
 
 impl ReplicaServices {
@@ -124,7 +126,8 @@ impl ReplicaServices {
             replica_lag_time_max: config.replica_lag_time_max,
             producer_id_expiration: config.producer_id_expiration,
         };
-        let reclaim_threads = if flusher.has_threads() { 16 } else { 1 };
+        let has_threads = flusher.has_threads();
+        let reclaim_threads = if has_threads { 16 } else { 1 };
         let dependencies = Dependencies {
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
@@ -146,6 +149,7 @@ impl ReplicaServices {
             proposals,
             placements,
             reclaim_threads,
+            has_threads,
             dialer,
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
@@ -238,14 +242,16 @@ impl ReplicaServices {
             metadata: metadata(),
             replicas: manager(),
             metrics: Arc::clone(&self.metrics),
-            freshness: freshness(),
+            has_threads: self.has_threads,
+            load: log_cleaner::Load::default(),
             file: log_cleaner::Settings {
+                threads: config.log_cleaner_threads,
                 backoff: config.log_cleaner_backoff,
                 keys_bytes: config.log_cleaner_dedupe_buffer_bytes,
                 bytes_per_second: config.log_cleaner_io_max_bytes_per_second as f64,
             },
         };
-        supervisor.spawn("log cleaner", cleaner.run(stop.clone()));
+        supervisor.spawn("log cleaner", cleaner.run(freshness(), stop.clone()));
 
         let scrub = scrub::Scrub::new(config, &self.clock, metadata(), manager(), &self.metrics);
         supervisor.spawn("scrub", scrub.run(stop.clone()));

@@ -1,7 +1,8 @@
-//! Applies the cleaner's [`Policy`] to one pass: observes the broker, and sleeps.
+//! Paces one cleaner thread: keeps it within its share of the rate limit, and yields to writes.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kuorum_protocol::Monotonic;
@@ -9,56 +10,59 @@ use kuorum_storage::{Pace, SpaceLevel};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
 
-use super::policy::{Backlog, Pause, Policy, Step};
+use super::policy::{Pause, Step};
 use crate::metrics::Metrics;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::pacing::Pacing;
 
-/// How often the backlog is measured and the rate limit is read during a pass.
-const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a thread works without a pause before it reads the rate limit again.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest single sleep. A very low rate limit makes a pause last hours.
 const MAX_SLEEP: Duration = Duration::from_millis(200);
 
-/// Paces one pass of the cleaner, and interrupts it once `stop` is cancelled.
+/// What the pacers of all cleaner threads share.
+#[derive(Debug, Default)]
+pub struct Load {
+    /// The threads at work, which get equal shares of the rate limit.
+    threads: AtomicU64,
+    /// Whether compaction is too urgent to yield.
+    pub(super) is_behind: AtomicBool,
+}
+
+/// Paces one job of the cleaner, and interrupts it once `stop` is cancelled.
 pub(super) struct Pacer<'a> {
-    policy: Policy,
+    load: &'a Load,
     bytes_per_second: f64,
     limit: &'a dyn Fn() -> f64,
     clock: &'a Clock,
     metrics: &'a Metrics,
-    backlog: &'a dyn Fn() -> Backlog,
     stop: &'a CancellationToken,
-    measured_at: Monotonic,
     step_began: Monotonic,
+    /// The bytes since `step_began`, each counted once for every thread that was at work.
     step_bytes: u64,
     /// The replica that is being cleaned.
     replica: Option<Arc<Hosted>>,
 }
 
 impl<'a> Pacer<'a> {
-    /// Begins a pass. `limit` returns the current rate limit, and `backlog` measures the backlog.
+    /// Begins a job. `limit` returns the current rate limit of all threads together.
     pub(super) fn new(
-        mut policy: Policy,
+        load: &'a Load,
         limit: &'a dyn Fn() -> f64,
         clock: &'a Clock,
         metrics: &'a Metrics,
-        backlog: &'a dyn Fn() -> Backlog,
         stop: &'a CancellationToken,
     ) -> Self {
-        policy.begin_pass(backlog());
-        metrics.cleaner_behind.set(policy.is_behind().into());
-        let now = clock.now().monotonic;
+        load.threads.fetch_add(1, Ordering::Relaxed);
         Self {
-            policy,
+            load,
             bytes_per_second: limit(),
             limit,
             clock,
             metrics,
-            backlog,
             stop,
-            measured_at: now,
-            step_began: now,
+            step_began: clock.now().monotonic,
             step_bytes: 0,
             replica: None,
         }
@@ -73,22 +77,22 @@ impl<'a> Pacer<'a> {
     /// without pauses, because compaction is behind or the disk is short of space.
     fn pacing(&self) -> Option<&Pacing> {
         let replica = self.replica.as_ref()?;
-        let is_urgent = self.policy.is_behind() || replica.space().level() >= SpaceLevel::Low;
+        let is_behind = self.load.is_behind.load(Ordering::Relaxed);
+        let is_urgent = is_behind || replica.space().level() >= SpaceLevel::Low;
         (!is_urgent).then_some(&replica.pacing)
     }
 
-    /// Ends the pass.
-    pub(super) fn into_policy(self) -> Policy {
-        self.policy
+    /// Ends the job, after the pause that its last bytes need. Otherwise many small logs would
+    /// exceed the rate limit.
+    pub(super) fn finish(mut self) {
+        let ahead = self.step().ahead(self.bytes_per_second);
+        self.sleep(ahead);
     }
 
-    fn observe(&mut self, now: Monotonic) {
-        let (policy, metrics) = (&mut self.policy, self.metrics);
-        if now.since(self.measured_at) >= BACKLOG_INTERVAL {
-            self.measured_at = now;
-            self.bytes_per_second = (self.limit)();
-            policy.note_backlog((self.backlog)());
-            metrics.cleaner_behind.set(policy.is_behind().into());
+    fn step(&self) -> Step {
+        Step {
+            took: self.clock.now().monotonic.since(self.step_began),
+            bytes: self.step_bytes,
         }
     }
 
@@ -107,23 +111,29 @@ impl<'a> Pacer<'a> {
     }
 }
 
+impl Drop for Pacer<'_> {
+    fn drop(&mut self) {
+        self.load.threads.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Pace for &mut Pacer<'_> {
     fn advance(&mut self, bytes: u64) -> io::Result<()> {
         if self.stop.is_cancelled() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let now = self.clock.now().monotonic;
-        self.observe(now);
-        self.step_bytes += bytes;
-        let step = Step {
-            took: now.since(self.step_began),
-            bytes: self.step_bytes,
-        };
+        self.step_bytes += bytes * self.load.threads.load(Ordering::Relaxed);
+        let step = self.step();
         let yielding = self
             .pacing()
             .and_then(|pacing| pacing.pause(self.clock.now()));
         let pause = match step.pause(yielding, self.bytes_per_second) {
-            None => return Ok(()),
+            None if step.took < LIMIT_INTERVAL => return Ok(()),
+            // A new step begins, so that a new limit does not apply to the bytes before it.
+            None => {
+                self.bytes_per_second = (self.limit)();
+                Duration::ZERO
+            }
             Some(Pause::Throttle(pause)) => pause,
             Some(Pause::Yield(pause)) => {
                 let seconds = &self.metrics.cleaner_yield_seconds;
@@ -152,10 +162,24 @@ mod tests {
     /// Reports 1 GiB of work twice. At 1 byte per second, this hangs unless the pause is cut short.
     fn advance_twice(limit: &dyn Fn() -> f64, stop: &CancellationToken) -> io::Result<()> {
         let (clock, metrics) = (Clock::system(), Metrics::default());
-        let (policy, backlog) = (Policy::default(), Backlog::default);
-        let mut pacer = Pacer::new(policy, limit, &clock, &metrics, &backlog, stop);
+        let load = Load::default();
+        let mut pacer = Pacer::new(&load, limit, &clock, &metrics, stop);
         (&mut pacer).advance(1 << 30)?;
         (&mut pacer).advance(1 << 30)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_threads_at_work_share_the_rate_limit() {
+        let (clock, metrics, load) = (Clock::seeded(1), Metrics::default(), Load::default());
+        let (limit, stop) = (|| 1e6, CancellationToken::new());
+        let begin = || Pacer::new(&load, &limit, &clock, &metrics, &stop);
+        let mut pacer = begin();
+        // 1,000 bytes take 1 ms of the whole limit, and 4 ms of a quarter of it.
+        for (others, total_millis) in [(0, 1), (3, 5), (0, 6)] {
+            let _others: Vec<_> = (0..others).map(|_| begin()).collect();
+            (&mut pacer).advance(1_000).unwrap();
+            assert_eq!(pacer.step().ahead(1e6), Duration::from_millis(total_millis));
+        }
     }
 
     #[test]

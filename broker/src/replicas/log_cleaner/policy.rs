@@ -24,7 +24,8 @@ pub(super) struct Backlog {
     pub(super) disk_used_percent: u64,
 }
 
-/// What the cleaner has observed, across passes.
+/// What the cleaner has observed, across passes. A pass gives one round to each log that was due at
+/// its start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Policy {
     /// The backlog at the start of the latest pass.
@@ -80,12 +81,17 @@ pub(super) enum Pause {
 }
 
 impl Step {
+    /// Returns how much longer this step must take to stay within `bytes_per_second`.
+    pub(super) fn ahead(self, bytes_per_second: f64) -> Duration {
+        let allowed = Duration::try_from_secs_f64(self.bytes as f64 / bytes_per_second);
+        allowed.unwrap_or_default().saturating_sub(self.took)
+    }
+
     /// Returns the pause that is due after this step of compaction, if any. `yielding` is how long
     /// background work on the disk must wait for producers' writes. The limit of `bytes_per_second`
     /// always applies.
     pub(super) fn pause(self, yielding: Option<Duration>, bytes_per_second: f64) -> Option<Pause> {
-        let allowed = Duration::try_from_secs_f64(self.bytes as f64 / bytes_per_second);
-        let ahead = allowed.unwrap_or_default().saturating_sub(self.took);
+        let ahead = self.ahead(bytes_per_second);
         if let Some(pause) = yielding.filter(|_| self.took >= WORK_STEP) {
             return Some(match ahead > pause {
                 true => Pause::Throttle(ahead),

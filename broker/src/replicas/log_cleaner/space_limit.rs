@@ -6,7 +6,7 @@ use std::time::Duration;
 use kuorum_storage::{Pace, SpaceGauge, SpaceLevel};
 
 /// More than compaction writes between two calls of [`Pace::advance`].
-const MARGIN_BYTES: u64 = 2 * 1024 * 1024;
+pub(super) const MARGIN_BYTES: u64 = 2 * 1024 * 1024;
 /// The smallest size into which segments are split for compaction on a full disk.
 const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
 /// After compaction replaces a segment, it waits at most this long for the old segment's space to
@@ -14,7 +14,8 @@ const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
 const FREED_WITHIN: Duration = Duration::from_secs(10);
 const FREED_POLL: Duration = Duration::from_millis(50);
 
-/// The space that the compaction of one log may use.
+/// The space that the compaction of one log may use. The schedule runs only one compaction at a time
+/// on disks without room for all copies, so no other cleaner thread counts on the same space.
 #[derive(Clone, Copy)]
 pub(super) struct Allowance<'a> {
     space: &'a SpaceGauge,

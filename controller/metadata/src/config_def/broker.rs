@@ -93,17 +93,21 @@ settings! {
         /// The total memory limit for fetch responses that consumers have not read yet. As usage
         /// nears the limit, responses get smaller, down to a single batch. Kuorum only.
         fetch_memory_max_bytes: usize = "fetch.memory.max.bytes", long(0), "134217728";
-        /// The maximum number of incremental fetch sessions.
-        fetch_session_slots: usize = "max.incremental.fetch.session.cache.slots", int(0), "1000";
+        /// The maximum number of incremental fetch sessions. Together they hold at most 2.5 million
+        /// partitions, or 100 for each slot if that is more. Kafka's default is 1000.
+        fetch_session_slots: usize = "max.incremental.fetch.session.cache.slots", int(0), "25000";
 
         /// How often to check for segments that are past their retention limits and can be deleted.
         log_retention_check_interval: Duration = "log.retention.check.interval.ms", long(1), "300000";
         /// How often to check for logs to compact.
         log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", long(0), "15000", dynamic();
-        /// The memory that compaction uses to track the keys of a log. If the keys do not fit,
-        /// compaction takes several passes.
+        /// How many logs are compacted at a time; 0 counts as 1, and more than 64 as 64. One more
+        /// thread compacts only internal topics.
+        log_cleaner_threads: usize = "log.cleaner.threads", int(0), "1", dynamic();
+        /// The memory that all cleaner threads together use to track keys. If a log's keys do not
+        /// fit into a thread's share, its compaction takes several rounds.
         log_cleaner_dedupe_buffer_bytes: usize = "log.cleaner.dedupe.buffer.size", long(0), "134217728", dynamic();
-        /// The maximum rate at which compaction reads; 0 for no limit.
+        /// The maximum rate at which all cleaner threads together read; 0 for no limit.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
         /// A log directory stops accepting records when its free space falls to this size. The
@@ -115,7 +119,8 @@ settings! {
         /// damage. Kuorum only.
         log_scrub_interval: Duration = "log.scrub.interval.ms", long(1), "86400000", dynamic();
         /// The maximum rate at which the scrub (see `log.scrub.interval.ms`) reads each log
-        /// directory. 0 pauses the scrub. Kuorum only.
+        /// directory. 0 pauses the scrub. Unless this is set, the scrub exceeds the default where it
+        /// must to check everything once in seven days. Kuorum only.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
         /// The size of each log directory's journal. The journal is a file that collects small
         /// writes to many partitions, so that one sync makes them all durable. After a crash, the
@@ -219,6 +224,8 @@ settings! {
         share: ShareConfig = ShareConfig::read(values);
         /// Whether the file sets `num.replica.fetchers`.
         sets_replica_fetchers: bool = values.explicit("num.replica.fetchers").is_some();
+        /// Whether the file sets `log.scrub.io.max.bytes.per.second`.
+        sets_scrub_rate: bool = values.explicit("log.scrub.io.max.bytes.per.second").is_some();
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// This broker's estimate of the longest time that the controller waits for a heartbeat
         /// before fencing it. It is only an estimate, because the controller takes the real timeout

@@ -14,8 +14,8 @@ const DYNAMIC: &str = "\
     follower.replication.throttled.rate leader.replication.throttled.rate log.cleaner.backoff.ms \
     log.cleaner.dedupe.buffer.size log.cleaner.delete.retention.ms \
     log.cleaner.io.max.bytes.per.second log.cleaner.max.compaction.lag.ms \
-    log.cleaner.min.cleanable.ratio log.cleaner.min.compaction.lag.ms log.cleanup.policy \
-    log.flush.interval.messages log.flush.interval.ms log.index.interval.bytes \
+    log.cleaner.min.cleanable.ratio log.cleaner.min.compaction.lag.ms log.cleaner.threads \
+    log.cleanup.policy log.flush.interval.messages log.flush.interval.ms log.index.interval.bytes \
     log.index.size.max.bytes log.local.retention.bytes log.local.retention.ms \
     log.message.timestamp.after.max.ms log.message.timestamp.before.max.ms \
     log.message.timestamp.type log.preallocate log.remote.copy.lag.bytes log.remote.copy.lag.ms \

@@ -13,7 +13,7 @@ pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not suppo
 const THREADS: &str =
     "No effect: the broker uses a shared thread pool, which has one thread per processor.";
 const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
-const CLEANER: &str = "No effect: logs are compacted one at a time, in steps of 1 MiB.";
+const CLEANER: &str = "No effect: logs are compacted in steps of 1 MiB, with a key map that is at most 7/8 full.";
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "quota.window.num", int(1), "11", QUOTA_WINDOWS;
@@ -46,7 +46,6 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
         only_default("cordoning a directory is not supported");
     "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;
     "log.cleaner.io.buffer.size", int(0), "524288", CLEANER;
-    "log.cleaner.threads", int(0), "1", CLEANER;
     "follower.fetch.last.tiered.offset.enable", Boolean, "false",
         "No effect: a new follower of a tiered partition always starts where the archived records end.";
     "remote.fetch.max.wait.ms", int(1), "500",
