@@ -112,6 +112,8 @@ metric_table! {
             "Share of the scrub's current pass that is done; 1 between passes";
         pub scrub_last_pass: Gauge = "kuorum_broker_scrub_last_pass_timestamp_seconds",
             "When the scrub last completed a pass; 0 until every log directory has had one";
+        pub scrub_period: Gauge = "kuorum_broker_scrub_period_seconds",
+            "Expected time between two checks of a record by the scrub, in the slowest log directory";
         pub events_dropped: Counter = "kuorum_broker_events_dropped",
             "Events that were not reported to the controllers because the queue was full";
         pub authorization_denied: Counter = "kuorum_broker_authorization_denied",

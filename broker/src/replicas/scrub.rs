@@ -3,15 +3,17 @@
 //!
 //! Invariant: a pass counts as complete only if every replica in the directory was read to its end.
 
+mod period;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::crc::crc32c;
-use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
+use kuorum_protocol::{BrokerId, DirectoryId, Monotonic, Offset, Timestamp};
 use kuorum_storage::log::OutcomeCheck;
 use kuorum_storage::{AnyDir, Dir, write_atomically};
 use kuorum_transport::Clock;
@@ -25,18 +27,18 @@ use crate::cluster::metadata_cache::MetadataCache;
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
 use crate::replicas::replica_manager::ReplicaManager;
+use period::{Plan, Rate, Schedule, Speed};
 
 /// The file in each log directory that lets a pass continue after a restart.
 const FILE: &str = "scrub-progress";
 /// The bytes of one read. A write may have to wait for it.
 const STEP_BYTES: u64 = 256 * 1024;
-/// The rate limit counts each read as at least this many bytes, so that checking many small logs
-/// does not use up a disk's IOPS.
-const MIN_READ_BYTES: u64 = 32 * 1024;
 /// How long a broker runs before the scrub starts, and how often the position is saved.
 const MINUTE: Duration = Duration::from_secs(60);
 /// The longest pause, after which changed settings apply.
 const POLL: Duration = Duration::from_secs(1);
+/// How often the size of the logs is measured and the period is estimated.
+const ESTIMATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The scrub's state in one log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -78,17 +80,13 @@ impl Progress {
     }
 }
 
-/// Returns how long to pause after a read of `bytes` to stay within `bytes_per_second`. `None`
-/// means that checking must stay paused.
-fn rest(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
-    let counted = match bytes {
-        0 => 0,
-        _ => bytes.max(MIN_READ_BYTES),
-    };
-    let micros = counted
-        .saturating_mul(1_000_000)
-        .checked_div(bytes_per_second);
-    micros.map(Duration::from_micros)
+/// What is known of one log directory.
+#[derive(Debug, Default)]
+struct Directory {
+    progress: Progress,
+    /// The size of its logs.
+    bytes: u64,
+    speed: Speed,
 }
 
 /// The scrub of all of a broker's log directories.
@@ -97,12 +95,13 @@ pub(super) struct Scrub {
     me: BrokerId,
     /// `log.scrub.interval.ms` and `log.scrub.io.max.bytes.per.second` in the broker's file.
     interval: Duration,
-    bytes_per_second: u64,
+    rate: Rate,
     clock: Clock,
     metadata: Arc<MetadataCache>,
     replicas: Arc<ReplicaManager>,
     metrics: Arc<Metrics>,
-    progress: Mutex<BTreeMap<DirectoryId, Progress>>,
+    started: Monotonic,
+    directories: Mutex<BTreeMap<DirectoryId, Directory>>,
 }
 
 impl Scrub {
@@ -113,20 +112,24 @@ impl Scrub {
         replicas: Arc<ReplicaManager>,
         metrics: &Arc<Metrics>,
     ) -> Self {
-        let progress = replicas
+        let directories = replicas
             .log_dirs()
             .roots()
-            .map(|(id, _)| (id, Progress::default()))
+            .map(|(id, _)| (id, Directory::default()))
             .collect();
         Self {
             me: config.node_id,
             interval: config.log_scrub_interval,
-            bytes_per_second: config.log_scrub_bytes_per_second,
+            rate: match config.sets_scrub_rate {
+                true => Rate::Configured(config.log_scrub_bytes_per_second),
+                false => Rate::AtLeast(config.log_scrub_bytes_per_second),
+            },
             clock: clock.clone(),
             metadata,
             replicas,
             metrics: Arc::clone(metrics),
-            progress: Mutex::new(progress),
+            started: clock.now().monotonic,
+            directories: Mutex::new(directories),
         }
     }
 
@@ -134,22 +137,58 @@ impl Scrub {
     pub(super) async fn run(self, stop: CancellationToken) {
         let roots = self.replicas.log_dirs().roots();
         let directories: Vec<_> = roots.map(|(id, dir)| self.run_in(id, dir)).collect();
-        stop.run_until_cancelled(join_all(directories)).await;
+        let estimates = async {
+            loop {
+                self.estimate();
+                self.clock.next_tick(ESTIMATE_INTERVAL).await;
+            }
+        };
+        let both = join(join_all(directories), estimates);
+        stop.run_until_cancelled(both).await;
+    }
+
+    /// Measures the logs, and publishes the longest period of the directories that are online.
+    fn estimate(&self) {
+        let mut sizes = BTreeMap::<DirectoryId, u64>::new();
+        for hosted in self.replicas.all() {
+            let bytes = hosted.stats().map_or(0, |stats| stats.size_bytes);
+            *sizes.entry(hosted.directory).or_default() += bytes;
+        }
+        let (now, mut longest) = (self.clock.earliest_now(), Duration::ZERO);
+        for (id, _) in self.replicas.log_dirs().roots() {
+            let is_online = self.replicas.log_dirs().failure(id).is_none();
+            let period = self.with_directory(id, |directory| {
+                directory.bytes = sizes.get(&id).copied().unwrap_or(0);
+                let plan = self.plan(directory.bytes);
+                directory.speed.observe(plan, now.monotonic);
+                let uptime = now.monotonic.since(self.started);
+                let age = period::age(directory.progress.last_pass, now.wall, uptime);
+                plan.period(directory.speed).max(age)
+            });
+            if is_online {
+                longest = longest.max(period);
+            }
+        }
+        let seconds = i64::try_from(longest.as_secs()).unwrap_or(i64::MAX);
+        self.metrics.scrub_period.set(seconds);
+    }
+
+    fn with_directory<R>(&self, id: DirectoryId, act: impl FnOnce(&mut Directory) -> R) -> R {
+        act(self.directories.lock().entry(id).or_default())
     }
 
     async fn run_in(&self, id: DirectoryId, dir: &AnyDir) {
-        let (own, started) = (dir.clone(), self.clock.now().monotonic);
+        let own = dir.clone();
         let saved = spawn_blocking(move || Progress::read(&own)).await;
         let mut progress = saved.ok().flatten().unwrap_or_default();
         self.publish(id, progress);
         loop {
             self.clock.sleep(POLL).await;
-            let interval = self.setting("log.scrub.interval.ms", self.interval.as_millis() as u64);
-            let (interval, now) = (Duration::from_millis(interval), self.clock.now());
+            let (interval, now) = (self.interval(), self.clock.now());
             let log_dirs = self.replicas.log_dirs();
             if log_dirs.is_settled()
                 && log_dirs.failure(id).is_none()
-                && now.monotonic.since(started) >= interval.min(MINUTE)
+                && now.monotonic.since(self.started) >= interval.min(MINUTE)
                 && progress.is_due(now.wall, interval)
             {
                 self.pass(id, dir, &mut progress).await;
@@ -159,7 +198,10 @@ impl Scrub {
 
     /// Continues or starts a pass. Returns `None` if the disk interrupts it.
     async fn pass(&self, id: DirectoryId, dir: &AnyDir, progress: &mut Progress) -> Option<()> {
-        self.pause(0).await;
+        // The latest estimate may be from before the logs were opened.
+        self.estimate();
+        let mut schedule = Schedule::new(self.clock.now().monotonic);
+        self.pause(id, 0, &mut schedule).await;
         let remaining = self.remaining(id, progress);
         let mut saved = self.clock.now().monotonic;
         for key in remaining {
@@ -181,7 +223,7 @@ impl Scrub {
                     saved = now;
                     self.save(dir, *progress).await;
                 }
-                self.pause(step.bytes).await;
+                self.pause(id, step.bytes, &mut schedule).await;
             }
         }
         info!(
@@ -189,6 +231,7 @@ impl Scrub {
             bytes = progress.done_bytes,
             "the scrub completed a pass"
         );
+        self.with_directory(id, |directory| directory.speed.end_pass());
         *progress = Progress {
             last_pass: Some(self.clock.wall()),
             ..Progress::default()
@@ -248,11 +291,16 @@ impl Scrub {
         })
     }
 
-    async fn pause(&self, bytes: u64) {
+    /// Counts a read of `bytes`, and waits until the next read may start.
+    async fn pause(&self, id: DirectoryId, bytes: u64, schedule: &mut Schedule) {
         let began = self.clock.now().monotonic;
+        let size = self.with_directory(id, |directory| {
+            directory.speed.count(bytes, began);
+            directory.bytes
+        });
+        let slack = schedule.advance(self.plan(size), bytes, began);
         loop {
-            let rate = self.setting("log.scrub.io.max.bytes.per.second", self.bytes_per_second);
-            let wanted = rest(bytes, rate).unwrap_or(Duration::MAX);
+            let wanted = self.plan(size).rest(bytes, slack);
             let left = wanted.saturating_sub(self.clock.now().monotonic.since(began));
             self.clock.sleep(left.min(POLL)).await;
             if left <= POLL {
@@ -261,8 +309,20 @@ impl Scrub {
         }
     }
 
-    fn setting(&self, name: &str, file: u64) -> u64 {
-        self.metadata.image().live_number(self.me, name, file)
+    fn interval(&self) -> Duration {
+        let (image, file) = (self.metadata.image(), self.interval.as_millis() as u64);
+        Duration::from_millis(image.live_number(self.me, "log.scrub.interval.ms", file))
+    }
+
+    /// Returns the plan for a directory with `bytes` of logs, under the current settings.
+    fn plan(&self, bytes: u64) -> Plan {
+        let image = self.metadata.image();
+        let live = image.live_number(self.me, "log.scrub.io.max.bytes.per.second", -1_i64);
+        Plan {
+            bytes,
+            interval: self.interval(),
+            rate: u64::try_from(live).map_or(self.rate, Rate::Configured),
+        }
     }
 
     async fn save(&self, dir: &AnyDir, progress: Progress) {
@@ -277,15 +337,16 @@ impl Scrub {
 
     /// Sets the metrics to the values of the directory that is furthest behind.
     fn publish(&self, id: DirectoryId, progress: Progress) {
-        let mut all = self.progress.lock();
-        all.insert(id, progress);
-        let oldest = all.values().map(|it| it.last_pass).min().flatten();
+        let mut directories = self.directories.lock();
+        directories.entry(id).or_default().progress = progress;
+        let all = || directories.values().map(|directory| &directory.progress);
+        let oldest = all().map(|it| it.last_pass).min().flatten();
         self.metrics
             .scrub_last_pass
             .set(oldest.map_or(0, |at| at.0 / 1000));
         self.metrics
             .scrub_progress
-            .set(all.values().map(Progress::ratio).fold(1.0, f64::min));
+            .set(all().map(Progress::ratio).fold(1.0, f64::min));
     }
 }
 
@@ -302,15 +363,51 @@ struct Step {
 mod tests {
     use std::os::unix::fs::FileExt;
 
+    use kuorum_metadata::record::{ConfigResource, MetadataRecord};
+
     use super::*;
     use crate::testing::{TestBroker, Topic, batch, topic_id};
 
-    #[test]
-    fn the_rest_follows_the_rate() {
-        assert_eq!(rest(100_000, 1_000_000), Some(Duration::from_millis(100)));
-        assert_eq!(rest(100, 1_024_000), Some(Duration::from_millis(32)));
-        assert_eq!(rest(0, 1_000), Some(Duration::ZERO));
-        assert_eq!(rest(0, 0), None);
+    fn scrub_of(broker: &TestBroker) -> Scrub {
+        let services = &broker.services;
+        Scrub::new(
+            &services.config,
+            &services.clock,
+            Arc::clone(&services.metadata),
+            Arc::clone(&services.replicas),
+            &services.metrics,
+        )
+    }
+
+    #[tokio::test]
+    async fn the_period_follows_the_size_and_a_rate_that_is_set_in_the_file_or_live() {
+        const RATE: &str = "log.scrub.io.max.bytes.per.second";
+        let records = batch(&["amount=1000"]);
+        let (day, size) = (86_400, records.len() as i64);
+        for (file, live, rate, seconds) in [
+            (None, None, Rate::AtLeast(8 << 20), day),
+            (Some(8 << 20), None, Rate::Configured(8 << 20), day),
+            (Some(0), None, Rate::Configured(0), i64::MAX),
+            (None, Some("1"), Rate::Configured(1), day + size),
+        ] {
+            let line = file.map_or_else(String::new, |rate: u64| format!("{RATE}={rate}"));
+            let broker = TestBroker::configured(&line, &[Topic::default()]).await;
+            let setting = MetadataRecord::Config {
+                resource: ConfigResource::ClusterDefault,
+                name: RATE.to_owned(),
+                value: live.map(str::to_owned),
+            };
+            broker.apply_metadata(vec![setting]).await;
+            let (services, mut bytes) = (&broker.services, records.to_vec());
+            let hosted = services.replicas.get(topic_id("orders"), 0).unwrap();
+            hosted
+                .with(|partition, fx| partition.append(&mut bytes, services.clock.now(), fx))
+                .unwrap();
+            let scrub = scrub_of(&broker);
+            scrub.estimate();
+            assert_eq!(scrub.plan(0).rate, rate);
+            assert_eq!(services.metrics.scrub_period.get(), seconds, "{rate:?}");
+        }
     }
 
     #[tokio::test]
@@ -333,13 +430,7 @@ mod tests {
         let file = std::fs::File::options().write(true).open(path).unwrap();
         file.write_all_at(b"9", 74).unwrap();
 
-        let scrub = Scrub::new(
-            &it.config,
-            &it.clock,
-            Arc::clone(&it.metadata),
-            Arc::clone(&it.replicas),
-            &it.metrics,
-        );
+        let scrub = scrub_of(&broker);
         let (id, dir) = it.replicas.log_dirs().roots().next().unwrap();
         let position = Some((hosted.key(), Offset(1)));
         Progress {

@@ -2,6 +2,8 @@
 //!
 //! The compatibility rules of [`super::internal`] apply.
 
+use std::time::Duration;
+
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,9 @@ use serde::{Deserialize, Serialize};
 pub const PATH_SCRUB: &str = "/internal/v1/scrub";
 /// POST [`VerifyReplica`] → [`ReplicaDigests`], or 409 if the replica cannot be read.
 pub const PATH_VERIFY: &str = "/internal/v1/records/verify";
+
+/// How often the scrub should check every record. Health notes a longer period.
+pub const TARGET_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 
 /// The state of a broker's checks of its own files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
