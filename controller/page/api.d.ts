@@ -245,6 +245,7 @@ declare namespace Api {
     addresses: Array<string>
     client_id?: string | null
     connections: number
+    omitted_addresses?: number
     principal: string
     usage?: null | ClientUsage
   }
@@ -475,6 +476,7 @@ declare namespace Api {
   type GroupDetail = Group & {
     filtered?: boolean
     member_details: Array<GroupMember>
+    omitted_partitions?: number
     partitions: Array<GroupPartition>
     protocol: string
     unreachable_brokers: Array<number>

@@ -4,6 +4,8 @@
 //! Invariant: a part that fails or is slow is listed as unfinished, and does not delay the other
 //! parts.
 
+pub(super) mod limits;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -53,8 +55,9 @@ async fn health(services: WeakServices) -> Response {
     ];
     let unfinished = parts.into_iter().filter(|(_, is_missing)| *is_missing);
     let image = services.metadata.image();
-    let omissions = Vec::from_iter(survey.iter().flat_map(|survey| survey.series_omissions()));
-    Json(BrokerHealth {
+    let mut omissions = Vec::from_iter(survey.iter().flat_map(|survey| survey.series_omissions()));
+    omissions.extend(services.shares.omissions());
+    Json(limits::apply(BrokerHealth {
         listeners: listener_reports(&services),
         security,
         strays: strays.unwrap_or_default(),
@@ -69,7 +72,7 @@ async fn health(services: WeakServices) -> Response {
         group_notes: survey.as_ref().map(|survey| survey.notes(&image)),
         unfinished: unfinished.map(|(name, _)| name.to_owned()).collect(),
         omissions,
-    })
+    }))
     .into_response()
 }
 

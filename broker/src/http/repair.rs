@@ -12,9 +12,6 @@ use kuorum_metadata::rpc::damage::{DamageReport, PATH_DAMAGE, PATH_REPAIR};
 use super::common::{HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster};
 use crate::replicas::repair::{self, RepairRequest};
 
-/// The most replicas in one report, which keeps it below the controllers' size limit.
-const MAX_REPORTS: usize = 10_000;
-
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route(PATH_DAMAGE, get(damage))
@@ -30,10 +27,7 @@ async fn damage(services: WeakServices) -> Response {
 
 pub(super) fn reports(services: &HttpServices) -> Vec<DamageReport> {
     let all = services.replicas.all();
-    let mut reports: Vec<_> = all.iter().filter_map(|it| repair::report(it)).collect();
-    reports.sort_by_key(|report| report.damaged_at.is_none());
-    reports.truncate(MAX_REPORTS);
-    reports
+    all.iter().filter_map(|it| repair::report(it)).collect()
 }
 
 async fn answer(

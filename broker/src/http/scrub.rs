@@ -47,10 +47,13 @@ async fn report(State(services): WeakServices) -> Response {
         return shutting_down();
     };
     let seconds = services.metrics.scrub_last_pass.get();
+    // Controllers that use the health route take the files from there, with a count of the rest.
+    let mut rebuilt_files = services.replicas.log_dirs().rebuilt_files();
+    rebuilt_files.truncate(super::health::limits::MAX_REBUILT_FILES);
     let report = ScrubReport {
         progress: services.metrics.scrub_progress.get(),
         last_pass: (seconds > 0).then_some(Timestamp(seconds * 1000)),
-        rebuilt_files: services.replicas.log_dirs().rebuilt_files(),
+        rebuilt_files,
     };
     Json(report).into_response()
 }

@@ -138,9 +138,6 @@ pub enum LogDirsError {
 /// remembered.
 const MAX_PREFERENCES: usize = 10_000;
 
-/// The maximum number of rebuilt files that a log directory remembers for health.
-const MAX_REBUILT: usize = 16;
-
 /// The log directories of one broker.
 #[derive(Debug)]
 pub struct LogDirs<D: Dir> {
@@ -927,10 +924,7 @@ impl<D: Dir> Directory<D> {
     fn note_rebuilt(&self, dir: &D, name: &str) {
         let path = format!("{}/{name}", dir.path());
         tracing::warn!(path, "a damaged or outdated file is rebuilt");
-        let mut rebuilt = self.rebuilt.lock();
-        if rebuilt.len() < MAX_REBUILT {
-            rebuilt.insert(path);
-        }
+        self.rebuilt.lock().insert(path);
     }
 
     fn fail(&self, what: &'static str, cause: io::Error) -> StorageFailure {

@@ -74,6 +74,9 @@ pub struct ClientTotal {
     pub client_id: Option<String>,
     /// The IP addresses from which the client connects, limited to ten.
     pub addresses: Vec<String>,
+    /// How many further addresses the client connects from.
+    #[serde(default)]
+    pub omitted_addresses: usize,
     /// The number of open connections.
     pub connections: usize,
     /// The client's traffic and errors, or `null` if its brokers run a release that does not count

@@ -111,6 +111,10 @@ pub struct GroupDetail {
     pub member_details: Vec<GroupMember>,
     /// The partitions that the group consumes or has committed offsets for.
     pub partitions: Vec<GroupPartition>,
+    /// How many partitions of a consumer group are not listed, because it has more than 20,000. The
+    /// group's totals include them.
+    #[serde(default)]
+    pub omitted_partitions: usize,
     /// Partition leaders that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
     /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.

@@ -157,7 +157,8 @@ pub struct Mirror {
     pub source_reached_at_ms: Option<i64>,
     /// When groups' offsets were last copied, in epoch milliseconds.
     pub offsets_copied_at_ms: Option<i64>,
-    /// What needs attention, at most 100 of each code. Empty if all is well.
+    /// What needs attention, at most 100 of each code. A problem with the code `PROBLEMS_OMITTED`
+    /// counts the others. Empty if all is well.
     pub problems: Vec<MirrorProblem>,
 }
 

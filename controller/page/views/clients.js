@@ -26,8 +26,9 @@ const rateColumn = (name, count, format) => ({
 })
 
 /** @param {Api.ClientTotal} client */
-function identity({ client_id, principal, addresses }) {
-  return [h('div', client_id || UNKNOWN), h('div.quiet', `${principal} from ${addresses.join(', ')}`)]
+function identity({ client_id, principal, addresses, omitted_addresses }) {
+  const more = omitted_addresses ? ` and ${number(omitted_addresses)} more` : ''
+  return [h('div', client_id || UNKNOWN), h('div.quiet', `${principal} from ${addresses.join(', ')}${more}`)]
 }
 
 /**

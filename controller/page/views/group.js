@@ -168,6 +168,9 @@ export default function group(name) {
           ? (data.share ? sharePartitions : partitionTable)(data)
           : empty('No committed offsets to show'),
         gaps(data),
+        data.omitted_partitions
+          ? notice('warn', `The totals include ${counted(data.omitted_partitions, 'partition')} not listed here.`)
+          : null,
       ),
       card(
         'Members',

@@ -12,6 +12,7 @@ use kuorum_metadata::restore::{POINT_SEQUENCE, UNSAVED_DELETION, UnsavedDeletion
 use kuorum_metadata::rpc::archive::{
     AlterArchive, AlterArchivesReply, AlterArchivesRequest, ArchiveChange, MAX_ALTERED_PARTITIONS,
 };
+use kuorum_metadata::rpc::health::Omission;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
@@ -35,6 +36,17 @@ pub fn reserve_point(image: &MetadataImage, sequence: u64) -> Vec<MetadataRecord
     let is_new = image.supports_refills() && image.point_sequence() != Some(sequence);
     let record = || MetadataRecord::quorum_setting(POINT_SEQUENCE, sequence.to_string());
     Vec::from_iter(is_new.then(record))
+}
+
+/// Says so if the health report may not name all topics that were deleted without a restore point.
+pub fn unsaved_deletions_omission(image: &MetadataImage, now: Timestamp) -> Option<Omission> {
+    (image.unsaved_deletions(now).len() >= MAX_UNSAVED_DELETIONS).then(|| Omission {
+        what: format!(
+            "only {MAX_UNSAVED_DELETIONS} topics that were deleted without a restore point are listed; \
+             `kuorum events` names all"
+        ),
+        may_hide_problem: false,
+    })
 }
 
 /// Returns the metadata records that note that `topics` were deleted without a complete restore

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hashlink::LinkedHashMap;
 use kuorum_coordinator::share::partition::Incidents;
 use kuorum_coordinator::share::state::ShareKey;
+use kuorum_metadata::rpc::health::Omission;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
@@ -20,7 +21,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const CAPACITY: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub struct RecentIncidents(Mutex<LinkedHashMap<ShareKey, Counts>>);
+pub struct RecentIncidents {
+    counts: Mutex<LinkedHashMap<ShareKey, Counts>>,
+    /// Until when the counts that were evicted to make room would have been reported.
+    evicted_until: Mutex<Option<Instant>>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
@@ -62,7 +67,7 @@ impl RecentIncidents {
         if incidents == Incidents::default() {
             return;
         }
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let (mut all, now) = (self.counts.lock(), Instant::now());
         let mut counts = all.remove(key).unwrap_or_default();
         let (group, partition) = (&*key.group, key.partition);
         if counts
@@ -92,14 +97,28 @@ impl RecentIncidents {
             );
         }
         all.insert(key.clone(), counts);
-        if all.len() > CAPACITY {
-            all.pop_front();
+        if all.len() > CAPACITY
+            && let Some((_, evicted)) = all.pop_front()
+        {
+            let mut until = self.evicted_until.lock();
+            *until = (*until)
+                .max(evicted.expired_locks.until)
+                .max(evicted.discarded.until);
         }
+    }
+
+    /// Says so if counts were evicted that would still be reported.
+    pub fn omission(&self) -> Option<Omission> {
+        let is_recent = *self.evicted_until.lock() > Some(Instant::now());
+        is_recent.then(|| Omission {
+            what: format!("expired locks and discarded records are known for only {CAPACITY} partitions of share groups"),
+            may_hide_problem: true,
+        })
     }
 
     pub fn get(&self, key: &ShareKey) -> Incidents {
         let (counts, now) = (
-            self.0.lock().get(key).copied().unwrap_or_default(),
+            self.counts.lock().get(key).copied().unwrap_or_default(),
             Instant::now(),
         );
         Incidents {
@@ -121,5 +140,22 @@ mod tests {
         let logged = [0, 9, 200].map(|seconds| count.add(2, LOCKS_LIFETIME, at(seconds)));
         assert_eq!(logged, [true, false, true]);
         assert_eq!([499, 500].map(|seconds| count.get(at(seconds))), [6, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_evicted_count_is_noted_until_it_would_have_ended() {
+        let recent = RecentIncidents::default();
+        let incidents = Incidents {
+            expired_locks: 1,
+            ..Incidents::default()
+        };
+        for partition in 0..=CAPACITY as i32 {
+            assert_eq!(recent.omission(), None);
+            let key = ShareKey::new("g", kuorum_protocol::TopicId::ZERO, partition);
+            recent.add(&key, "t", incidents);
+        }
+        assert!(recent.omission().is_some());
+        tokio::time::advance(LOCKS_LIFETIME).await;
+        assert_eq!(recent.omission(), None);
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use kuorum_coordinator::share::partition::{Incidents, Resolution, Status};
 use kuorum_coordinator::share::state::ShareKey;
+use kuorum_metadata::rpc::health::Omission;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_transport::Clock;
@@ -208,6 +209,14 @@ impl SharePartitions {
     /// its records were discarded.
     pub fn incidents(&self, key: &ShareKey) -> Incidents {
         self.resources.incidents.get(key)
+    }
+
+    /// Describes what [`Self::failures`] and [`Self::incidents`] have had to forget.
+    pub fn omissions(&self) -> impl Iterator<Item = Omission> {
+        let failures = self.resources.failures.omission();
+        failures
+            .into_iter()
+            .chain(self.resources.incidents.omission())
     }
 
     /// Returns how much of `share.memory.max.bytes` is in use.

@@ -13,10 +13,6 @@ use kuorum_metadata::rpc::internal::CoordinatorPage;
 use super::Survey;
 use super::report::Report;
 
-/// The most entries in each list of groups or partitions. This keeps a health report below the
-/// controllers' size limit.
-const MAX_LISTED: usize = 5_000;
-
 impl Survey {
     /// Returns the share-partitions that have a problem. The problems are a blocked key, a delivery
     /// error, a dead-letter error, a full window of in-flight records, and an unknown state.
@@ -28,14 +24,12 @@ impl Survey {
                 && share.delivery_error.is_none()
                 && share.full_window.is_none()
         };
-        let groups = self
-            .groups
-            .iter()
-            .filter(|(_, group)| group.summary.share.is_some());
+        let groups = self.by_priority().into_iter();
+        let groups = groups.filter(|group| group.summary.share.is_some());
         let partitions =
-            groups.flat_map(|(name, group)| group.partitions.iter().map(move |at| (name, at)));
+            groups.flat_map(|group| group.partitions.iter().map(|at| (&group.summary.name, at)));
         let problems = partitions.filter(|(_, at)| !at.share.as_ref().is_some_and(is_fine));
-        let items = problems.take(MAX_LISTED).map(|(name, at)| {
+        let items = problems.map(|(name, at)| {
             let mut at = at.clone();
             at.share
                 .iter_mut()
@@ -49,12 +43,10 @@ impl Survey {
         }
     }
 
+    /// Returns the findings about the groups, beginning with the groups that have members.
     pub fn notes(&self, image: &MetadataImage) -> Vec<GroupNote> {
-        let notes = self
-            .groups
-            .values()
-            .flat_map(|group| notes_on(group, image));
-        notes.take(MAX_LISTED).collect()
+        let groups = self.by_priority().into_iter();
+        groups.flat_map(|group| notes_on(group, image)).collect()
     }
 }
 

@@ -223,12 +223,14 @@ pub(super) fn detail(
     });
     let member_details = member_details.collect();
     let mut partitions = report.partitions;
+    let omitted_partitions = partitions.len().saturating_sub(MAX_LISTED);
     partitions.truncate(MAX_LISTED);
     GroupDetail {
         group: report.summary,
         filtered: false,
         member_details,
         partitions,
+        omitted_partitions,
         unreachable_brokers: silent.iter().map(|broker| broker.0).collect(),
         protocol: group.protocol,
     }
@@ -581,5 +583,28 @@ mod tests {
         );
         assert_eq!(member.client_host, "10.0.0.1");
         assert_eq!(detail.unreachable_brokers, [3]);
+    }
+
+    #[test]
+    fn a_description_counts_the_partitions_that_it_does_not_list() {
+        for omitted in [0, 1] {
+            let overview = overview(&vec![0; MAX_LISTED + omitted], &[]);
+            let group = GroupDescription {
+                state: State::Empty,
+                generation: 3,
+                protocol_type: String::new(),
+                protocol: String::new(),
+                members: Vec::new(),
+            };
+            let detail = detail(
+                Report::new(&overview, || None, NOW),
+                group,
+                &BTreeSet::new(),
+            );
+            assert_eq!(
+                (detail.partitions.len(), detail.omitted_partitions),
+                (MAX_LISTED, omitted)
+            );
+        }
     }
 }

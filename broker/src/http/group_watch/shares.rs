@@ -62,6 +62,7 @@ impl GroupWatch {
             protocol: assignor::NAME.to_owned(),
             member_details,
             partitions: report.partitions,
+            omitted_partitions: 0,
             unreachable_brokers: silent.iter().map(|broker| broker.0).collect(),
             filtered: false,
         }

@@ -11,10 +11,6 @@ use kuorum_storage::salvage::{Item, SalvageOutcome};
 
 use super::{Entry, Salvage};
 
-/// The most truncations of `acks=1` records that are reported. One pause of the broker can cause
-/// such a truncation in every partition.
-const MAX_REPORTED: usize = 1000;
-
 /// What a truncation removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
@@ -82,9 +78,6 @@ impl Salvage {
             salvaged: true,
             by_mirror: item.cause.contains(REPLACED_BY_MIRROR),
         }));
-        if loss == Loss::AcknowledgedAlone {
-            found.truncate(MAX_REPORTED);
-        }
         found
     }
 }

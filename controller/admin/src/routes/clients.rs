@@ -1,7 +1,7 @@
 //! `GET /clients`: who is connected to the brokers, and what each client does.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Extension;
 use axum::extract::State;
@@ -84,7 +84,7 @@ fn hide_topics(usage: &mut ClientUsage, is_visible: impl Fn(&str) -> bool) {
 }
 
 fn totals<'a>(clients: impl Iterator<Item = &'a ClientReport<ClientUsage>>) -> Vec<ClientTotal> {
-    let mut totals = BTreeMap::new();
+    let (mut totals, mut seen) = (BTreeMap::new(), BTreeSet::new());
     for client in clients {
         let key = (&client.principal, &client.client_id);
         let total = totals.entry(key).or_insert_with(|| ClientTotal {
@@ -93,9 +93,11 @@ fn totals<'a>(clients: impl Iterator<Item = &'a ClientReport<ClientUsage>>) -> V
             ..ClientTotal::default()
         });
         total.connections += client.connections;
-        let address = client.address.to_string();
-        if total.addresses.len() < MAX_ADDRESSES && !total.addresses.contains(&address) {
-            total.addresses.push(address);
+        if seen.insert((key, client.address)) {
+            match total.addresses.len() < MAX_ADDRESSES {
+                true => total.addresses.push(client.address.to_string()),
+                false => total.omitted_addresses += 1,
+            }
         }
         if let Some(usage) = &client.usage {
             total.usage.get_or_insert_default().add(usage.clone());
@@ -211,5 +213,21 @@ mod tests {
             ..refusal("", 1, 1)
         };
         assert_eq!(usage.refusals, [refusal("stock", 1, 1), hidden]);
+    }
+
+    #[test]
+    fn addresses_beyond_the_limit_are_counted_once() {
+        let hosts = (0..=MAX_ADDRESSES as u8)
+            .cycle()
+            .take(2 * (MAX_ADDRESSES + 1));
+        let clients = Vec::from_iter(hosts.map(|host| ClientReport {
+            address: [10, 0, 0, host].into(),
+            ..client("a", [0; 3], &[])
+        }));
+        let total = &totals(clients.iter())[0];
+        assert_eq!(
+            (total.addresses.len(), total.omitted_addresses),
+            (MAX_ADDRESSES, 1)
+        );
     }
 }

@@ -163,11 +163,17 @@ async fn progress(
     RestoreProgress {
         done: closed.is_empty() && !restores.iter().any(|it| it.awaits_offsets()),
         topics,
-        problems: BTreeSet::from_iter(problems)
-            .into_iter()
-            .take(MAX_PROBLEMS)
-            .collect(),
+        problems: listed(problems),
     }
+}
+
+/// Returns the first of the distinct problems, followed by the number of the others.
+fn listed(problems: Vec<String>) -> Vec<String> {
+    let mut listed = Vec::from_iter(BTreeSet::from_iter(problems));
+    let omitted = listed.len().saturating_sub(MAX_PROBLEMS);
+    listed.truncate(MAX_PROBLEMS);
+    listed.extend((omitted > 0).then(|| format!("and {omitted} more problem(s)")));
+    listed
 }
 
 fn view(
@@ -194,5 +200,20 @@ fn view(
         },
         notes: restore.notes.clone(),
         missing: restore.missing.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_beyond_the_limit_are_counted() {
+        let of = |count| listed((0..count).map(|number: usize| number.to_string()).collect());
+        assert_eq!(of(MAX_PROBLEMS).len(), MAX_PROBLEMS);
+        assert_eq!(
+            of(MAX_PROBLEMS + 1)[MAX_PROBLEMS..],
+            ["and 1 more problem(s)"]
+        );
     }
 }

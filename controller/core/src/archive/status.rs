@@ -6,6 +6,7 @@ use std::fmt::Display;
 
 use kuorum_admin_api::{ArchiveSize, ArchiveVerified};
 use kuorum_archive::{ArchiveError, ErrorKind};
+use kuorum_metadata::rpc::health::Omission;
 
 /// The most problems that are kept of one task.
 pub(super) const MAX_PROBLEMS: usize = 100;
@@ -86,6 +87,14 @@ impl Status {
         texts.map(String::as_str).collect()
     }
 
+    /// Says so if further damaged objects would not be remembered.
+    pub fn omission(&self) -> Option<Omission> {
+        (self.damage.len() >= MAX_PROBLEMS).then(|| Omission {
+            what: format!("only {MAX_PROBLEMS} damaged objects of the archive are listed, and there may be more"),
+            may_hide_problem: false,
+        })
+    }
+
     /// Moves the problems of single objects to `damage`, and returns the others.
     pub(super) fn add_damage(&mut self, mut problems: Vec<Problem>) -> Vec<Problem> {
         for Problem { object, text, .. } in &problems {
@@ -162,6 +171,25 @@ impl From<ArchiveError> for Problem {
         match error.is_loss() || error.kind == ErrorKind::Newer {
             true => Self::unreadable(&error),
             false => ProblemKind::Unavailable.with(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_list_of_damaged_objects_says_so() {
+        for (count, is_full) in [(MAX_PROBLEMS - 1, false), (MAX_PROBLEMS + 1, true)] {
+            let problems = (0..count).map(|number| Problem {
+                kind: ProblemKind::Damaged,
+                text: String::new(),
+                object: Some(number.to_string()),
+            });
+            let mut status = Status::default();
+            status.add_damage(problems.collect());
+            assert_eq!(status.omission().is_some(), is_full);
         }
     }
 }

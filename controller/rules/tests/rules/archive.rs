@@ -306,3 +306,16 @@ fn deletions_without_a_point_are_named_until_ten_minutes_after_the_last() {
         assert_eq!(world.image.unsaved_deletions(at).join(" "), named);
     }
 }
+
+#[test]
+fn a_full_list_of_deletions_without_a_point_says_so() {
+    for (count, is_full) in [(99, false), (101, true)] {
+        let (mut world, at) = (world(), Timestamp(0));
+        let topics = (0..count).map(|number| format!("t{number}")).collect();
+        for record in note_unsaved_deletion(&world.image, topics, at) {
+            world.put(record);
+        }
+        let omission = kuorum_rules::archive::unsaved_deletions_omission(&world.image, at);
+        assert_eq!(omission.is_some(), is_full);
+    }
+}

@@ -2,6 +2,7 @@
 
 use kuorum_metadata::health::HealthCode;
 use kuorum_metadata::rpc::health::Omission;
+use kuorum_rules::archive::unsaved_deletions_omission;
 
 use super::Context;
 use super::finding::{Finding, Item};
@@ -9,7 +10,18 @@ use super::finding::{Finding, Item};
 pub(super) fn check(cx: &Context<'_>) -> Vec<Finding> {
     let of_brokers = cx.brokers.each(|report| &report.omissions);
     let of_brokers = of_brokers.map(|(id, omission)| (Item::broker(id), omission.clone()));
-    vec![finding(of_brokers.collect())]
+    let (admin, now) = (cx.admin, cx.admin.clock.now());
+    let own = [
+        admin.archive.status().omission(),
+        admin.active.foreign_brokers().omission(now.monotonic),
+        unsaved_deletions_omission(cx.image, now.wall),
+    ];
+    let me = Item::controller(admin.config.node_id);
+    let own = own
+        .into_iter()
+        .flatten()
+        .map(|omission| (me.clone(), omission));
+    vec![finding(of_brokers.chain(own).collect())]
 }
 
 fn finding(mut found: Vec<(Item, Omission)>) -> Finding {

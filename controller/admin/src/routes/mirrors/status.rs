@@ -192,12 +192,7 @@ impl Status {
         self.local_groups
             .retain(|it| access.allows(Operation::Describe, Resource::group(&it.name)));
         (self.mirror.released_topics).retain(|name| access.may_describe_topic(name));
-        let mut seen = BTreeMap::new();
-        let problems = self.problems.into_iter().filter(|problem| {
-            let count = seen.entry(problem.code).or_insert(0);
-            *count += 1;
-            *count <= SHOWN_PER_CODE
-        });
+        let problems = limited(self.problems).into_iter();
         MirrorDetail {
             mirror: Mirror {
                 problems: problems.map(|it| it.shown_to(access)).collect(),
@@ -510,6 +505,23 @@ impl Problem {
     }
 }
 
+/// Keeps the first problems of each code, and adds a problem that counts the others.
+fn limited(mut problems: Vec<Problem>) -> Vec<Problem> {
+    let mut counts = BTreeMap::new();
+    problems.retain(|problem| {
+        let count = counts.entry(problem.code).or_insert(0);
+        *count += 1;
+        *count <= SHOWN_PER_CODE
+    });
+    counts.retain(|_, count| *count > SHOWN_PER_CODE);
+    problems.extend(counts.into_iter().map(|(code, count)| {
+        let message =
+            format!("only {SHOWN_PER_CODE} of {count} problems with the code {code} are listed");
+        Problem::new("PROBLEMS_OMITTED", message)
+    }));
+    problems
+}
+
 impl From<&Shortfall> for Problem {
     fn from(it: &Shortfall) -> Self {
         Self::new(KEEPS_LESS, it.message.clone()).at(&it.topic, it.partition)
@@ -528,5 +540,27 @@ impl From<&sync::MirrorProblem> for Problem {
             names: problem.names.clone(),
             ..Self::new(problem.code, problem.message.clone())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_beyond_the_limit_of_their_code_are_counted() {
+        let shortfall = Shortfall::default();
+        let of = |count| limited((0..count).map(|_| (&shortfall).into()).collect());
+        assert_eq!(of(100).len(), 100);
+        let problems = of(101);
+        assert_eq!(
+            (problems.len(), problems[100].code),
+            (101, "PROBLEMS_OMITTED")
+        );
+        assert!(
+            problems[100]
+                .message
+                .starts_with("only 100 of 101 problems")
+        );
     }
 }
