@@ -65,6 +65,7 @@ async fn health(services: WeakServices) -> Response {
         acknowledged_alone: services.salvage.truncations(Loss::AcknowledgedAlone),
         damage: repair::reports(&services),
         rebuilt_files: services.replicas.log_dirs().rebuilt_files(),
+        scrub_period_seconds: Some(services.metrics.scrub_period.get()),
         copying: copy_report(&services),
         archive: archive_check::current_report(&services),
         mirrors: mirrors::reports(&services),

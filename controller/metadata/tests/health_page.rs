@@ -120,6 +120,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
             "FILES_SET_ASIDE",
             "LOST_RECORDS",
             "OFFLINE_LOG_DIRECTORIES",
+            "SCRUB_TOO_SLOW",
             "SLOW_DISK",
             "STRAY_LOGS",
             "UNIDENTIFIED_LOGS",

@@ -113,6 +113,7 @@ impl BrokerClient {
         let damage = or_unfinished(damage, "damaged logs", failed);
         BrokerReport {
             copying: None,
+            scrub_period_seconds: None,
             listeners: or_unfinished(listeners, "listeners", failed),
             security: or_unfinished(security, "security", failed),
             strays: or_unfinished(strays, "stray logs", failed),

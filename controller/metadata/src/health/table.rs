@@ -653,6 +653,14 @@ codes! {
         details: "The replaced files are [checkpoints, indexes](storage.md#damage-to-other-files) or a \
             [journal](storage.md#a-damaged-journal). [Verify](operations.md#verifying-a-topic) the broker's topics.",
     }
+    ScrubTooSlow = "SCRUB_TOO_SLOW", Notice, Cluster {
+        meaning: "the scrub of these brokers takes over seven days to check every record, so damage can go unnoticed \
+            for that long",
+        remedy: "raise or unset log.scrub.io.max.bytes.per.second, and keep log.scrub.interval.ms at three days or \
+            less. If neither is set, the disk is too slow or too busy for the data on it",
+        details: "The period is a pass and the pause after it, in the broker's slowest log directory. See [the \
+            scrub](storage.md#the-scrub).",
+    }
     ConfigFilesDisagree = "CONFIG_FILES_DISAGREE", Notice, Cluster {
         meaning: "the nodes' config files disagree on a cluster-wide setting, or a node's file is unknown. The current \
             value stays in force until all files are known and agree. Meanwhile, retention deletes a record only if \

@@ -26,6 +26,8 @@ pub struct BrokerHealth<P> {
     pub acknowledged_alone: Vec<CommittedTruncation>,
     pub damage: Vec<DamageReport>,
     pub rebuilt_files: Vec<String>,
+    /// The expected time between two checks of a record by the scrub. Brokers up to 0.5.0 omit it.
+    pub scrub_period_seconds: Option<i64>,
     pub copying: Option<CopyReport>,
     pub archive: ArchiveReport,
     pub mirrors: Vec<MirrorReport>,

@@ -33,6 +33,7 @@ mod quorum;
 mod racks;
 mod rebuilt_files;
 mod replication;
+mod scrub;
 mod security;
 mod share_groups;
 mod silent_brokers;
@@ -89,6 +90,7 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     racks::notes::check,
     rebuilt_files::check,
     replication::check,
+    scrub::check,
     share_groups::check,
     silent_brokers::check,
     truncations::check,
