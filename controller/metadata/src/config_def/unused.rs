@@ -13,7 +13,8 @@ pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not suppo
 const THREADS: &str =
     "No effect: the broker uses a shared thread pool, which has one thread per processor.";
 const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
-const CLEANER: &str = "No effect: logs are compacted in steps of 1 MiB, with a key map that is at most 7/8 full.";
+const CLEANER: &str =
+    "No effect: logs are compacted in steps of 1 MiB, with a key map that is at most 7/8 full.";
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "quota.window.num", int(1), "11", QUOTA_WINDOWS;
