@@ -15,6 +15,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kuorum_metadata::image::is_internal_topic;
@@ -136,6 +137,7 @@ impl LogCleaner {
             Ok(Round::MapFull) => return Some(due_log(&hosted, &self.plan(&hosted)?)),
             // The next check finds an abandoned log again if it is still due.
             Ok(Round::Complete | Round::Abandoned) => {}
+            Err(_) if hosted.removed.load(Ordering::Acquire) => {}
             Err(CompactionError::Damaged(at)) => hosted.with(|it, _| it.log().suspect(at)),
             Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {

@@ -344,23 +344,6 @@ impl<D: Dir> Log<D> {
         self.epochs.write(&self.dir)?;
         self.unsynced.sync(&self.dir)
     }
-
-    /// Deletes every file of the log, but not the directory itself.
-    ///
-    /// # Errors
-    /// `Storage`.
-    pub fn delete(mut self) -> Result<(), LogError> {
-        self.abandon_job();
-        self.usable()?;
-        let dir = self.dir.clone();
-        let delete = || -> io::Result<()> {
-            for entry in dir.list()?.into_iter().rev().filter(|entry| !entry.is_dir) {
-                dir.remove(&entry.name)?;
-            }
-            dir.sync()
-        };
-        delete().map_err(|cause| self.fail("delete", cause).into())
-    }
 }
 
 #[cfg(test)]

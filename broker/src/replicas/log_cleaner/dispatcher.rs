@@ -186,9 +186,11 @@ mod tests {
     use std::future::{Ready, ready};
     use std::sync::mpsc;
 
+    use kuorum_metadata::record::{MetadataRecord, PartitionRecord};
     use kuorum_protocol::Offset;
     use kuorum_protocol::record::Codec;
     use kuorum_protocol::record::writer::BatchBuilder;
+    use kuorum_storage::{Dir, DirFile, Pace};
 
     use super::super::{Load, Settings};
     use super::*;
@@ -281,6 +283,38 @@ mod tests {
             assert_eq!(cleaned(&large), rounds * MAP_KEYS, "{threads} threads");
             assert!(dispatcher.schedule.logs().is_empty() && dispatcher.pass.is_empty());
         }
+    }
+
+    #[tokio::test]
+    async fn a_deleted_topics_round_ends_and_leaves_the_files_of_a_new_topic_of_its_name() {
+        const NEW_ROUNDS_FILE: &str = "00000000000000000000.log.cleaned";
+        let broker = broker().await;
+        let deleted = write(&broker, "large", 3);
+        let Dispatcher { cleaner, stop, .. } = dispatcher(&broker, 2, || ready(true));
+        let round = cleaner.plan(&deleted).unwrap();
+        let mut rewriting = round.learn_keys(0, |_| Ok(())).unwrap();
+
+        let (name, topic_id) = ("large".to_owned(), topic_id("another id"));
+        let removal = MetadataRecord::RemoveTopic {
+            topic_id: deleted.topic_id,
+        };
+        broker.apply_metadata(vec![removal]).await;
+        let creation = vec![
+            MetadataRecord::Topic { name, topic_id },
+            MetadataRecord::Partition(PartitionRecord::of(topic_id, 0, vec![ME])),
+        ];
+        broker.apply_metadata(creation).await;
+        let created = broker.services.replicas.get(topic_id, 0).unwrap();
+        let dir = created.with(|partition, _| partition.log().dir().clone());
+        let file = dir.create_file(NEW_ROUNDS_FILE).unwrap();
+        file.write_at(b"new", 0).unwrap();
+
+        assert!(rewriting.next(|_| Ok(())).is_err());
+        assert_eq!(dir.read_file(NEW_ROUNDS_FILE).unwrap().unwrap(), b"new");
+        cleaner.paced(&stop, |mut pacer| {
+            pacer.begin_log(&deleted);
+            assert!(Pace::advance(&mut pacer, 0).is_err());
+        });
     }
 
     #[tokio::test]

@@ -30,7 +30,8 @@ pub struct Load {
     pub(super) is_behind: AtomicBool,
 }
 
-/// Paces one job of the cleaner, and interrupts it once `stop` is cancelled.
+/// Paces one job of the cleaner, and interrupts it once `stop` is cancelled or its replica is
+/// removed.
 pub(super) struct Pacer<'a> {
     load: &'a Load,
     bytes_per_second: f64,
@@ -89,6 +90,11 @@ impl<'a> Pacer<'a> {
         self.sleep(ahead);
     }
 
+    fn is_interrupted(&self) -> bool {
+        let is_removed = |replica: &Arc<Hosted>| replica.removed.load(Ordering::Acquire);
+        self.stop.is_cancelled() || self.replica.as_ref().is_some_and(is_removed)
+    }
+
     fn step(&self) -> Step {
         Step {
             took: self.clock.now().monotonic.since(self.step_began),
@@ -96,10 +102,10 @@ impl<'a> Pacer<'a> {
         }
     }
 
-    /// Sleeps for `pause`, or until the broker stops or the rate limit changes.
+    /// Sleeps for `pause`, or until the job is interrupted or the rate limit changes.
     fn sleep(&mut self, mut pause: Duration) {
         let before = self.bytes_per_second;
-        while !pause.is_zero() && !self.stop.is_cancelled() {
+        while !pause.is_zero() && !self.is_interrupted() {
             self.bytes_per_second = (self.limit)();
             if self.bytes_per_second.total_cmp(&before).is_ne() {
                 return;
@@ -119,7 +125,7 @@ impl Drop for Pacer<'_> {
 
 impl Pace for &mut Pacer<'_> {
     fn advance(&mut self, bytes: u64) -> io::Result<()> {
-        if self.stop.is_cancelled() {
+        if self.is_interrupted() {
             return Err(io::ErrorKind::Interrupted.into());
         }
         self.step_bytes += bytes * self.load.threads.load(Ordering::Relaxed);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kuorum_protocol::Timestamp;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 
 use crate::disk::activity::DiskActivity;
 use crate::disk::bad_blocks;
@@ -21,7 +21,7 @@ use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::disk::shortage::ShortageWaitGuard;
 use crate::disk::space::{Space, SpaceLevel};
 use crate::disk::spare;
-use crate::error::is_shortage;
+use crate::error::{Removed, is_shortage};
 use crate::meta_properties::META_PROPERTIES;
 
 /// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
@@ -59,8 +59,8 @@ impl Disk {
 }
 
 /// The log directory in which a [pinned](Dir::pinned_in) directory is created again if it vanishes.
-/// Holds `None` after the directory has been unpinned.
-type Parent = Mutex<Option<Arc<dyn Directory>>>;
+/// Holds `None` after the directory has been unpinned. Operations on names hold the read lock.
+type Parent = RwLock<Option<Arc<dyn Directory>>>;
 
 /// A type-erased open file.
 #[derive(Debug)]
@@ -236,6 +236,18 @@ impl AnyDir {
         self.activity().shortage.finish_recovery();
     }
 
+    /// Runs and tracks an operation on a name in this directory, unless the directory has been
+    /// unpinned. Its path may then belong to another log.
+    fn on_name<R>(&self, operation: impl Fn() -> io::Result<R>) -> io::Result<R> {
+        self.disk.run(|| {
+            let parent = self.pinned_in.as_ref().map(|parent| parent.read());
+            match parent.as_deref() {
+                Some(None) => Err(Removed.into()),
+                Some(Some(_)) | None => operation(),
+            }
+        })
+    }
+
     /// Runs `operation`. If it fails because the directory is gone, and the directory can be
     /// created again, runs `operation` a second time.
     fn in_existing<R>(&self, operation: impl Fn() -> io::Result<R>) -> io::Result<R> {
@@ -250,7 +262,7 @@ impl AnyDir {
     /// Creates this directory again after it has vanished, if the directory is pinned. Returns
     /// `true` if the directory is pinned and now exists.
     fn recreate(&self) -> io::Result<bool> {
-        let parent = self.pinned_in.as_ref().map(|parent| parent.lock());
+        let parent = self.pinned_in.as_ref().map(|parent| parent.read());
         let Some(Some(parent)) = parent.as_deref() else {
             return Ok(false);
         };
@@ -307,13 +319,13 @@ impl Dir for AnyDir {
     }
 
     fn pinned_in(self, parent: &Self) -> Self {
-        let pinned_in = Some(Arc::new(Mutex::new(Some(Arc::clone(&parent.inner)))));
+        let pinned_in = Some(Arc::new(RwLock::new(Some(Arc::clone(&parent.inner)))));
         Self { pinned_in, ..self }
     }
 
     fn unpin(&self) {
         if let Some(parent) = &self.pinned_in {
-            *parent.lock() = None;
+            *parent.write() = None;
         }
     }
 
@@ -337,17 +349,17 @@ impl Dir for AnyDir {
     }
 
     fn open(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.disk.run(|| self.inner.open(name))?;
+        let opened = self.on_name(|| self.inner.open(name))?;
         Ok(self.opened(opened))
     }
 
     fn create_file(&self, name: &str) -> io::Result<AnyFile> {
-        let create = || self.disk.run(|| self.inner.create_file(name));
+        let create = || self.on_name(|| self.inner.create_file(name));
         Ok(self.opened(self.in_existing(create)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.run(|| self.inner.remove(name))
+        self.on_name(|| self.inner.remove(name))
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
@@ -357,15 +369,15 @@ impl Dir for AnyDir {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.run(|| self.inner.rename(from, to))
+        self.on_name(|| self.inner.rename(from, to))
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
-        to.disk.run(|| self.inner.link(name, to, as_name))
+        to.on_name(|| self.inner.link(name, to, as_name))
     }
 
     fn move_to(&self, name: &str, to: &Self) -> io::Result<()> {
-        self.disk.run(|| self.inner.move_to(name, to))
+        self.on_name(|| self.inner.move_to(name, to))
     }
 
     fn sync(&self) -> io::Result<()> {

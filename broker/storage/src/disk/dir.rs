@@ -95,8 +95,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     fn pinned_in(self, _parent: &Self) -> Self {
         self
     }
-    /// Stops all clones of this handle from creating the directory again (see [`Self::pinned_in`]).
-    /// Call this before renaming or removing the directory on purpose.
+    /// Makes all clones of a [pinned](Self::pinned_in) handle act as if the directory were gone:
+    /// they open, create, rename and remove no more files. Call this before renaming or removing the
+    /// directory, because a new log may take its path while background work still holds a handle.
     fn unpin(&self) {}
     /// Returns a handle whose writes fail at once on a full disk instead of waiting for space. Use
     /// it for a copy that can be abandoned. Such a copy may itself be what fills the disk, so

@@ -126,10 +126,10 @@ impl<D: Dir> Log<D> {
     /// directory is renamed, because jobs use paths that a new log may take over. The files are
     /// left as by a crash, so the log must not be used afterwards.
     pub fn abandon_job(&mut self) {
-        self.dir.unpin();
         if let Some(job) = self.job.take() {
             *job.state.lock() = State::Ended;
         }
+        self.dir.unpin();
     }
 
     /// Plans a job. `work` runs without the lock, and the function that it returns under the lock.
