@@ -14,7 +14,7 @@ case ${PEER:-} in
     *) echo "bench: PEER=$PEER is unknown: the only peer is PEER=kafka" >&2; exit 2 ;;
 esac
 known=(criterion cluster partitions metadata node dev balancer compaction interference scrub search
-    archive groups queues transactions security client page peer)
+    archive groups queues transactions security client page scale peer)
 PARTS=${PARTS:-${known[*]} ${PEER:+mirror}}
 known+=(mirror distance)
 read -ra parts <<<"${PARTS//,/ }"
@@ -55,6 +55,7 @@ run() { # part [arguments of comparison.py or distance.py]
             [ -n "${PEER:-}" ] || set -- --clusters kuorum --cells targets --durability flushed "$@"
             $scripts/comparison.py ${BEFORE:+--before "$BEFORE"} "$@" ;;
         distance) $scripts/distance.py ${PEER:+--kafka} ${BEFORE:+--before "$BEFORE"} "$@" ;;
+        scale) $scripts/scale.py ;;
         mirror) $scripts/mirroring.py ;;
         *) CLUSTER_DIR="$work/$part" "$BIN_DIR/bench" "$part" ;;
     esac

@@ -1,6 +1,7 @@
 """Many producers that each send one large Produce at the same moment. They use bare sockets,
 because a client library would hide a failed request by retrying it."""
 
+import functools
 import socket
 import struct
 import threading
@@ -16,11 +17,16 @@ TIMEOUT_S = 120
 VALUE = bytes(1000)
 
 
-def crc32c(data: bytes) -> int:
+@functools.cache
+def crc_table() -> list[int]:
     table = list(range(256))
     for _ in range(8):
         table = [entry >> 1 ^ (0x82F63B78 if entry & 1 else 0) for entry in table]
-    crc = 0xFFFFFFFF
+    return table
+
+
+def crc32c(data: bytes) -> int:
+    table, crc = crc_table(), 0xFFFFFFFF
     for byte in data:
         crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
     return crc ^ 0xFFFFFFFF
@@ -34,14 +40,19 @@ def varint(number: int) -> bytes:
     return bytes([*encoded, rest])
 
 
-def batch(count: int, producer: tuple[int, ...] = ()) -> bytes:
-    """A record batch with that many values of 1 kB, without keys. Given a producer's id and
-    epoch, it is the first batch of that producer's transaction."""
-    tail = varint(-1) + varint(len(VALUE)) + VALUE + varint(0)
-    records = (bytes(2) + varint(delta) + tail for delta in range(count))
-    now = int(time.time() * 1000)
-    attributes, sender = (0x10, (*producer, 0)) if producer else (0, (-1, -1, -1))
-    checked = struct.pack(">hiqqqhii", attributes, count - 1, now, now, *sender, count)
+def batch(count: int, producer: tuple[int, ...] = (), *, transactional: bool = True,
+          value: bytes = VALUE, first_key: int | None = None, at_ms: int | None = None) -> bytes:
+    """A record batch with that many values. With `first_key`, they have consecutive keys. Given a
+    producer's id and epoch, it is the first batch of that producer, or of its transaction."""
+    def key(delta: int) -> bytes:
+        return varint(-1) if first_key is None else varint(4) + struct.pack(">i", first_key + delta)
+
+    tail = varint(len(value)) + value + varint(0)
+    records = (bytes(2) + varint(delta) + key(delta) + tail for delta in range(count))
+    at_ms = int(time.time() * 1000) if at_ms is None else at_ms
+    attributes = 0x10 if producer and transactional else 0
+    sender = (*producer, 0) if producer else (-1, -1, -1)
+    checked = struct.pack(">hiqqqhii", attributes, count - 1, at_ms, at_ms, *sender, count)
     checked += b"".join(varint(len(record)) + record for record in records)
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
 

@@ -1,22 +1,19 @@
 """Short-lived groups, transactional ids and topics on a combined node. Fails if it grows."""
 
 import contextlib
-import socket
 import struct
-import subprocess
 import time
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
 import machine
-from program import Failure, child, say
+from node import Node
+from program import say
 from report import print_table
-from short_lived import JOBS, SHARED, Client, Refused
-from waiting import wait_for
+from short_lived import JOBS, PARTITIONS, SHARED, Client, Refused
 
 PER_MINUTE = {"groups": 150, "transactions": 135, "topics": 30}
 # Clients that run at once, so that a slow node does not lower the rate.
@@ -30,31 +27,6 @@ SETTINGS = (
 # Only anonymous memory is judged. The rest is mostly the program's code, which hides growth.
 JUDGED = "anonymous, MB"
 Sample = dict[str, float]
-
-
-@contextlib.contextmanager
-def node(options: Namespace, scratch: Path) -> Iterator[int]:
-    """Yields the node's process id."""
-    # Otherwise another run's node could answer in the place of this one.
-    socket.create_server(("127.0.0.1", options.port)).close()
-    command = [options.bin / "kuorum-server", "dev", "--port", options.port, "--data",
-               scratch / "data", *(f"--set={one}" for one in f"{SETTINGS} {options.set}".split())]
-    log = scratch / "node.log"
-
-    def failure(reason: str) -> Failure:
-        return Failure(f"the node did not start ({reason}): {log.read_text()}")
-
-    def create_topic() -> bool:
-        if process.poll() is not None:
-            raise failure(f"exit {process.returncode}")
-        with contextlib.closing(Client(options.port, SHARED)) as client:
-            client.create_topic()
-        return True
-
-    with log.open("w") as file, child(command, stdout=file, stderr=subprocess.STDOUT) as process:
-        wait_for("a connection", create_topic, timeout=120, interval=0.2,
-                 tolerate=(ConnectionRefusedError,), failure=failure)
-        yield process.pid
 
 
 def churn(options: Namespace, pid: int, rates: dict[str, float]) -> list[Sample]:
@@ -107,9 +79,10 @@ def summary(samples: list[Sample]) -> Sample:
 
 def run(options: Namespace, scratch: Path) -> list[str]:
     rates = {kind: PER_MINUTE[kind] * options.speed for kind in options.churn or PER_MINUTE}
-    with node(options, scratch) as pid:
-        print(f"{machine.description(scratch)}: the node is process {pid}.", flush=True)
-        samples = churn(options, pid, rates)
+    with Node(options, scratch, SETTINGS) as node:
+        node.topic(SHARED, PARTITIONS)
+        print(f"{machine.description(scratch)}: the node is process {node.pid}.", flush=True)
+        samples = churn(options, node.pid, rates)
     length = len(samples) // 4
     if length < 2:
         return ["the run was too short to judge memory"]
