@@ -17,7 +17,7 @@ use kuorum_protocol::Offset;
 use kuorum_replication::stream::{Report, Reported, Window};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::api::fetch_session::{FetchPartitions, Limits, PartitionKey, PendingFetch, Wanted};
 use crate::replicas::parked_fetch::ParkedFetch;
@@ -196,7 +196,7 @@ impl FollowerStream {
         // Start the `MIN_SPACING` timer only once a partition has changed. If writes are
         // infrequent, the follower's progress report arrives first, and no such timer is needed.
         let spaced = async {
-            if timeout_at(deadline, self.parked.woken()).await.is_ok() && Instant::now() < until {
+            if self.parked.woken_before(deadline).await && Instant::now() < until {
                 tokio::time::sleep_until(until).await;
             }
         };

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use kuorum_partition::{Effects, Growth};
+use kuorum_transport::{Instant, ReusableTimer};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 pub struct ParkedFetch {
     changed: Mutex<Changed>,
     woken: Notify,
+    timer: ReusableTimer,
     /// How many requests are running. A session keeps its `ParkedFetch` between requests.
     requests: AtomicUsize,
 }
@@ -123,6 +125,15 @@ impl ParkedFetch {
     pub async fn woken(&self) {
         while !self.changed.lock().is_woken {
             self.woken.notified().await;
+        }
+    }
+
+    /// Like [`Self::woken`], but returns `false` if `deadline` comes first.
+    pub async fn woken_before(&self, deadline: Instant) -> bool {
+        tokio::select! {
+            biased;
+            () = self.woken() => true,
+            () = self.timer.sleep_until(deadline) => false,
         }
     }
 

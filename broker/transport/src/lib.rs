@@ -28,6 +28,7 @@ mod response;
 pub mod sasl;
 pub mod server;
 pub mod tcp;
+mod timer;
 pub mod tls;
 
 pub use backoff::Backoff;
@@ -45,4 +46,5 @@ pub use server::{
     SessionLimits,
 };
 pub use tcp::{Accepting, Dialing, Network, SystemNetwork};
+pub use timer::ReusableTimer;
 pub use tokio::time::Instant;

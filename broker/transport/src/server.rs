@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -40,6 +40,7 @@ use crate::log_limiter::LogLimiter;
 use crate::own_process::take_token;
 pub use crate::response::Response;
 use crate::tcp::{self, Accepting, TcpListener};
+use crate::timer::ReusableTimer;
 use crate::tls::{Acceptor, Stream};
 
 /// The minimum request size: API key, version and correlation id.
@@ -353,6 +354,7 @@ async fn handle_requests<S: Service, L: Accepting>(
     let mut login_deadline = Some(login_deadline);
     // The share of the memory budget that is reserved for the request currently being read.
     let mut reserved = None;
+    let (timer, limit_timer) = (&ReusableTimer::default(), ReusableTimer::default());
     let end = loop {
         // Each iteration first waits for the next request frame. Meanwhile, it sends the responses
         // to earlier requests as they become ready.
@@ -388,7 +390,7 @@ async fn handle_requests<S: Service, L: Accepting>(
         });
         let frame = tokio::select! {
             biased;
-            ready = responses.next() => match send::<L>(ready, stream, config, login_deadline).await {
+            ready = responses.next() => match send::<L>(ready, stream, config, login_deadline, timer).await {
                 Ok(()) => continue,
                 Err(end) => return end,
             },
@@ -400,12 +402,12 @@ async fn handle_requests<S: Service, L: Accepting>(
             },
             // This branch comes after the read branch, so that reading requests takes priority over
             // sending streamed responses.
-            ready = frames.next() => match send::<L>(ready, stream, config, login_deadline).await {
+            ready = frames.next() => match send::<L>(ready, stream, config, login_deadline, timer).await {
                 Ok(()) => continue,
                 Err(end) => return end,
             },
-            () = sleep_until_some(next_change) => continue,
-            () = sleep(config.max_idle), if is_idle && may_read => return End::Idle,
+            () = sleep_until_some(&limit_timer, next_change) => continue,
+            () = timer.sleep(config.max_idle), if is_idle && may_read => return End::Idle,
             () = service.evicted(session), if is_idle => return End::Closed,
         };
         // A request has arrived. Run its handler, and meanwhile keep sending the responses to
@@ -416,7 +418,7 @@ async fn handle_requests<S: Service, L: Accepting>(
             tokio::select! {
                 biased;
                 ready = responses.next() => {
-                    if let Err(end) = send::<L>(ready, stream, config, login_deadline).await {
+                    if let Err(end) = send::<L>(ready, stream, config, login_deadline, timer).await {
                         return end;
                     }
                 }
@@ -440,7 +442,8 @@ async fn handle_requests<S: Service, L: Accepting>(
     // waiting to read them.
     let flush = async {
         while responses.len() > 0 {
-            send::<L>(responses.next().await, stream, config, login_deadline).await?;
+            let ready = responses.next().await;
+            send::<L>(ready, stream, config, login_deadline, timer).await?;
         }
         Ok::<(), End>(())
     };
@@ -448,9 +451,9 @@ async fn handle_requests<S: Service, L: Accepting>(
     end
 }
 
-async fn sleep_until_some(deadline: Option<Instant>) {
+async fn sleep_until_some(timer: &ReusableTimer, deadline: Option<Instant>) {
     match deadline {
-        Some(deadline) => sleep_until(deadline).await,
+        Some(deadline) => timer.sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -499,11 +502,13 @@ async fn send<L: Accepting>(
     to: &mut Stream<L::Stream>,
     config: &ServerConfig,
     login_deadline: Option<Instant>,
+    timer: &ReusableTimer,
 ) -> Result<(), End> {
     let sending = ready.map_err(End::Rejected)?.send::<L>(to);
-    let sending = match login_deadline {
-        Some(deadline) => timeout_at(deadline, sending),
-        None => timeout(config.max_idle, sending),
-    };
-    sending.await.map_err(|_| End::Idle)?.map_err(End::Socket)
+    let limit = login_deadline.map_or(config.max_idle, |deadline| deadline - Instant::now());
+    tokio::select! {
+        biased;
+        sent = sending => sent.map_err(End::Socket),
+        () = timer.sleep(limit) => Err(End::Idle),
+    }
 }

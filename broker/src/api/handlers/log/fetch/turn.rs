@@ -265,7 +265,7 @@ impl<'a> Reading<'a> {
         tokio::select! {
             biased;
             () = self.superseded() => None,
-            _ = timeout_at(until, self.parked.woken()) => Some(()),
+            _ = self.parked.woken_before(until) => Some(()),
             () = downloads.progress() => Some(()),
         }
     }
