@@ -1234,6 +1234,37 @@ fn a_flipped_bit_in_one_epoch_costs_nothing() {
     }
 }
 
+/// A damaged offset delta makes an epoch's last batch seem to reach into the next epoch. That must
+/// not be taken for a flipped bit in the batch's epoch.
+#[test]
+fn a_flipped_bit_in_an_offset_delta_moves_no_epoch() {
+    const LAST_OFFSET_DELTA_END: u64 = 26;
+    let size = plain(1, 100, 1).len() as u64;
+    for (last, clean) in (20..40).flat_map(|last| [true, false].map(|clean| (last, clean))) {
+        let dir = SimDir::new(1);
+        let mut log = fresh(&dir);
+        for at in 0..60 {
+            let epoch = LeaderEpoch((at > last).into());
+            log.append_as_leader(&mut plain(1, 100, 1), epoch, now(1))
+                .unwrap();
+        }
+        let epochs = log.leader_epochs().clone();
+        let segment = log.segments.from(Offset(last))[0].base;
+        let end = log.close().unwrap();
+        let file = dir.subdirectory("t-0").open(&name(segment.0, "log"));
+        let position = (last - segment.0) as u64 * size + LAST_OFFSET_DELTA_END;
+        file.unwrap().write_at(&[1], position).unwrap();
+        let known = CheckpointedState {
+            recovery_point: end,
+            clean,
+            same_boot: true,
+            ..CheckpointedState::default()
+        };
+        let (log, _) = open(&dir, small_segments(), known);
+        assert_eq!(*log.leader_epochs(), epochs, "batch {last}, clean: {clean}");
+    }
+}
+
 /// Beyond the checkpoint, or without the epochs file, a batch's epoch is inferred from its
 /// neighbours.
 #[test]

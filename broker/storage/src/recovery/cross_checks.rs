@@ -49,14 +49,20 @@ impl<D: Dir> Recoverer<'_, D> {
         let starts = self.epochs.entries().iter().map(|entry| entry.start);
         let starts = starts.filter(|start| *start > self.claims.start);
         for offset in starts.flat_map(|start| [start.plus(-1), start]) {
-            let segment = list.get(list.partition_point(|segment| segment.next <= offset));
-            let batch = match segment.map(|segment| segment.find(offset)) {
-                Some(Ok(Some(batch))) if batch.view().base_offset() <= offset => batch,
-                Some(Err(SegmentError::Io(error))) => return Err(error),
+            let index = list.partition_point(|segment| segment.next <= offset);
+            let Some(segment) = list.get(index) else {
+                continue;
+            };
+            let batch = match segment.find(offset) {
+                Ok(Some(batch)) if batch.view().base_offset() <= offset => batch,
+                Err(SegmentError::Io(error)) => return Err(error),
                 _ => continue,
             };
             let recorded = self.epochs.epoch_at(offset);
-            if recorded.is_some_and(|epoch| epoch != batch.view().leader_epoch()) {
+            // A damaged batch may only seem to hold `offset`, so it says nothing about the epochs.
+            if recorded.is_some_and(|epoch| epoch != batch.view().leader_epoch())
+                && batch.is_intact(&*segment.log)?
+            {
                 return Ok(true);
             }
         }

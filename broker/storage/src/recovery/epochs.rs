@@ -84,6 +84,10 @@ impl<D: Dir> Recoverer<'_, D> {
             return Ok(false);
         };
         let file = self.dir.open(&file_name(*segment, LOG))?;
+        // Damage to the batch's offsets would explain the difference too.
+        if !batch.is_intact(&file)? {
+            return Ok(false);
+        }
         write_epoch(self.dir, &file, batch, epoch)?;
         Ok(true)
     }

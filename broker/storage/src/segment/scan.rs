@@ -34,6 +34,12 @@ impl BatchHeader {
     pub(crate) fn view(&self) -> BatchView<'_> {
         BatchView::parse(&self.bytes).expect("a header with its own length is a batch")
     }
+
+    /// Reads the whole batch from `file`, and returns whether its CRC is valid.
+    pub(crate) fn is_intact(&self, file: &impl DirFile) -> io::Result<bool> {
+        let bytes = file.read_up_to(self.size as usize, self.position)?;
+        Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
+    }
 }
 
 /// A cursor over the batches between two positions of a file.
