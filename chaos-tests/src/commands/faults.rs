@@ -154,6 +154,29 @@ impl<'a> Lab<'a> {
         Ok(())
     }
 
+    /// Makes controller `id` active. Elections are random, so the only other candidate is first given
+    /// a shorter log, with which it cannot win.
+    async fn elect(&mut self, id: i32) -> Result<()> {
+        let active = self.admin.active_controller().await?;
+        if active == id {
+            return Ok(());
+        }
+        let standby = (1..=3).find(|other| ![id, active].contains(other));
+        let standby = Process::Controller(standby.context("no third controller")?);
+        self.cluster.stop(standby)?;
+        let topic = format!("election-{}", self.held);
+        self.admin.create_topic(&topic, 1, &[]).await?;
+        self.cluster.stop(Process::Controller(active))?;
+        self.cluster.start(standby)?;
+        self.admin
+            .wait_until(SETTLE, "the faulty controller is active", async || {
+                Ok(self.admin.active_controller().await? == id)
+            })
+            .await?;
+        self.cluster.start(Process::Controller(active))?;
+        self.wait_until_healthy().await
+    }
+
     async fn blocked_logs(&mut self) -> Result<()> {
         for (kind, log) in [
             ("full-disk", Log::FullDisk),
@@ -178,18 +201,7 @@ impl<'a> Lab<'a> {
         let mut child = self.cluster.spawn(node, stderr)?;
         self.wait_until_healthy().await?;
         if let Process::Controller(id) = node {
-            self.admin
-                .wait_until(SETTLE, "the faulty controller is active", async || {
-                    // An elected controller takes requests only once it has applied the log.
-                    self.wait_until_healthy().await?;
-                    let active = self.admin.active_controller().await?;
-                    if active != id {
-                        self.cluster.stop(Process::Controller(active))?;
-                        self.cluster.start(Process::Controller(active))?;
-                    }
-                    Ok(active == id)
-                })
-                .await?;
+            self.elect(id).await?;
         }
         // A new topic makes both roles log.
         let topic = format!("new-{}", self.held);
