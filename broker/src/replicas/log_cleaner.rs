@@ -1,5 +1,5 @@
 //! Log compaction for topics with `cleanup.policy=compact`: finds the logs that are due, and runs
-//! one round of a log's compaction. [`dispatcher`] starts the rounds in the order of [`schedule`].
+//! one round of a log's compaction. `dispatcher` starts the rounds in the order of `schedule`.
 //!
 //! Invariant: requests never wait for compaction. The cleaner reads and writes on its own threads,
 //! and does no disk I/O under a partition's lock, except to roll a segment, or to split one on a
