@@ -310,7 +310,7 @@ impl World {
         };
         let (moving, factor) = (partition.is_reassigning(), partition.replication_factor());
         if moving && self.random.below(2) == 0 {
-            self.reassign(number, None);
+            self.cancel_move(number);
             return;
         }
         let mut target: Vec<BrokerId> = self.nodes.keys().copied().collect();
@@ -338,10 +338,24 @@ impl World {
                 self.kill(victim);
             }
             2 => self.depose_controller(BrokerId::NONE),
-            3 => {
-                self.reassign(number, None);
-            }
+            3 => self.cancel_move(number),
             _ => {}
+        }
+    }
+
+    /// Cancels a reassignment, unless that would delete the replicas that [`Self::can_lose`] relied
+    /// on. The controllers cannot refuse it while they do not know of the loss.
+    fn cancel_move(&mut self, number: PartitionNumber) {
+        let (topic, index) = self.partitions[number];
+        let image = self.controller.image();
+        let keeps_only_lost_logs = image.partition(topic, index).is_some_and(|partition| {
+            let mut kept = partition.originals();
+            kept.retain(|broker| partition.isr.contains(broker));
+            let is_lost = |broker| self.nodes[broker].lost.contains(&number);
+            !kept.is_empty() && kept.iter().all(is_lost)
+        });
+        if !keeps_only_lost_logs {
+            self.reassign(number, None);
         }
     }
 
