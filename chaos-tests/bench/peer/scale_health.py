@@ -78,6 +78,9 @@ def lag(options: Namespace, scratch: Path, abandoned: int) -> list[Figure]:
         ages = series_of("kuorum_consumergroup_unread_age_seconds")
         return any('"live"' in series and age >= HOUR_S for series, age in ages.items())
 
+    def is_omission_noted() -> bool:
+        return "MONITORING_INCOMPLETE" in node.notes()
+
     with Node(options, scratch) as node:
         records = batch(1, at_ms=int(time.time() - HOUR_S) * 1000)
         node.topic(SHARED, 1).produce(one_partition(SHARED, 0), records)
@@ -94,7 +97,7 @@ def lag(options: Namespace, scratch: Path, abandoned: int) -> list[Figure]:
         groups = node.metrics()["kafka_coordinator_group_groupmetadatamanager_numgroups"]
         require(groups == abandoned + 1, f"the broker has {groups:g} groups")
         left_out = groups - len(series_of("kafka_consumergroup_members"))
-        is_noted = not left_out or happens(lambda: "MONITORING_INCOMPLETE" in node.notes(), NOTICE_S)
+        is_noted = not left_out or happens(is_omission_noted, NOTICE_S)
     return [Figure("Live groups without their lag", not is_seen, at_most=0),
             Figure("Groups without series", left_out),
             Figure("Those that health does not note", 0 if is_noted else left_out, at_most=0),
