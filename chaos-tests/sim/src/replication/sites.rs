@@ -86,6 +86,7 @@ impl World {
         let rack = self.plan.rack_of(member);
         if given_up.is_some_and(|(other, _)| Some(other) != rack.as_deref())
             || self.is_another_site_refilling(member)
+            || self.has_unrecorded_directory(member)
         {
             return;
         }
@@ -95,6 +96,18 @@ impl World {
             self.end_process(broker, true, span);
             self.lose_data(broker, epoch);
         }
+    }
+
+    /// Whether the site of `member` has an in-sync replica whose directory the controllers have yet to
+    /// learn. They would recognise new disks by their ids, but a simulated disk keeps its id when it
+    /// loses its data, so that replica's log would look as if it had never been created.
+    fn has_unrecorded_directory(&self, member: BrokerId) -> bool {
+        let site = self.site_of(member).0;
+        let mut partitions = self.controller.image().partitions();
+        partitions.any(|(_, _, partition)| {
+            let mut in_sync = site.iter().filter(|broker| partition.isr.contains(broker));
+            in_sync.any(|broker| partition.directory(*broker).is_none())
+        })
     }
 
     /// Gives up the site of `member`, unless another site has lost records, which would then be in
