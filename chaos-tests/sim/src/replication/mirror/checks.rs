@@ -122,7 +122,8 @@ impl VisibleCopy {
     /// A missed tombstone or marker must not concern records that it has.
     fn continues_with(&self, batch: Option<BatchId>, source: &SourcePartition) -> Checked {
         if !self.leads_to(batch, source) {
-            let end = self.end;
+            // The empty batches after the last copied one stand for no lost record.
+            let end = self.last.map_or(self.end, |last| source.history[last].next);
             return ensure(source.deleted_below >= end, "one-history", || {
                 format!("the copy goes on at offset {end}, after records that the source has lost")
             });

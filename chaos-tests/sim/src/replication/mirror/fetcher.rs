@@ -277,6 +277,9 @@ impl World {
             // As after DeleteRecords, replicas need not agree below the start that they follow.
             let start = fetched.log_start.min(self.ledgers[caller.partition].end());
             self.deleted[caller.partition] = self.deleted[caller.partition].max(start);
+        } else if self.ledgers[caller.partition].end() == Offset::ZERO {
+            // An empty copy begins at the source's start, also if it has its own retention.
+            self.deleted[caller.partition] = fetched.log_start;
         }
         let entry = self.with_partition(caller.broker, caller.partition, |it, now, fx| {
             it.on_source_fetched(&ticket, &fetched, now, fx)
