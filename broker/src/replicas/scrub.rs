@@ -198,7 +198,7 @@ impl Scrub {
 
     /// Continues or starts a pass. Returns `None` if the disk interrupts it.
     async fn pass(&self, id: DirectoryId, dir: &AnyDir, progress: &mut Progress) -> Option<()> {
-        // The latest estimate may be from before the logs were opened.
+        // Estimate the period again, because the last estimate may predate the opening of the logs.
         self.estimate();
         let mut schedule = Schedule::new(self.clock.now().monotonic);
         self.pause(id, 0, &mut schedule).await;

@@ -67,8 +67,8 @@ impl Plan {
     }
 }
 
-/// When the next read must start for the pass to end in time. Unlike a fixed pause after each read,
-/// this makes up for the time spent on reading and on yielding to writes.
+/// The deadline of the scrub's next read, which lets the pass end in time. Unlike a fixed pause,
+/// a deadline makes up for the time spent on reading and on yielding to writes.
 #[derive(Debug)]
 pub(super) struct Schedule {
     next_read: Duration,
@@ -165,8 +165,8 @@ mod tests {
         }
     }
 
-    /// Scrubs for an hour on a disk that takes `read_millis` for a read, and that producers leave
-    /// to the scrub for only `open_millis` of each second.
+    /// Simulates an hour of scrubbing. Each read takes `read_millis`, and the scrub yields to
+    /// producers for all but `open_millis` of each second.
     fn scrub(plan: Plan, read_millis: u64, open_millis: u32) -> Speed {
         const READ: u64 = 256 * 1024;
         let mut now = Monotonic(Duration::ZERO);

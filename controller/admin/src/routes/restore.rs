@@ -167,7 +167,7 @@ async fn progress(
     }
 }
 
-/// Returns the first of the distinct problems, followed by the number of the others.
+/// Shortens a list of problems to its first distinct entries and a line that counts the rest.
 fn listed(problems: Vec<String>) -> Vec<String> {
     let mut listed = Vec::from_iter(BTreeSet::from_iter(problems));
     let omitted = listed.len().saturating_sub(MAX_PROBLEMS);
