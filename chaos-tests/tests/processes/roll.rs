@@ -25,6 +25,7 @@ pub(crate) fn kuorum(cluster: &LocalCluster, words: &[&str]) -> Result<(i32, Str
             "SCRIPT",
             concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/cluster.sh"),
         )
+        .env("KUORUM_BOOTSTRAP", cluster.bootstrap()?)
         .env("CLUSTER_DIR", cluster.directory())
         .env("BIN_DIR", binaries);
     let output = tokio::task::block_in_place(|| command.output())?;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: `plan` changes nothing, and its JSON output is valid input for `run --file`.
 
+mod log_dirs;
 mod plan;
 
 use std::path::PathBuf;
@@ -57,7 +58,7 @@ pub(crate) struct Run {
     /// kafka-reassign-partitions
     #[arg(long)]
     file: Option<PathBuf>,
-    /// Run a plan file that names log directories, and let the brokers choose them
+    /// Ignore the log directories that a plan file names, and let the brokers choose them
     #[arg(long, requires = "file")]
     ignore_log_dirs: bool,
     /// One partition and its replicas, the preferred leader first: payments:0=4,5,6; may be
@@ -102,7 +103,10 @@ impl Reassignments {
                 };
                 submit(&admin, &request, global.output).await
             }
-            Self::Run(run) => submit(&admin, &run.request()?, global.output).await,
+            Self::Run(run) => {
+                let request = run.request(&admin, global).await?;
+                submit(&admin, &request, global.output).await
+            }
             Self::List => {
                 let (moving, throttle, unreachable) = moving(&admin).await?;
                 match global.output {
@@ -116,16 +120,19 @@ impl Reassignments {
 }
 
 impl Run {
-    fn request(self) -> Result<ReassignmentRequest, Failure> {
+    async fn request(self, admin: &Admin, global: &Global) -> Result<ReassignmentRequest, Failure> {
         let (partitions, throttle) = match &self.file {
             Some(path) => {
                 let plan = std::fs::read(path)
                     .map_err(|error| error.to_string())
-                    .and_then(|file| Plan::read(&file, self.ignore_log_dirs));
+                    .and_then(|file| Plan::read(&file));
                 let plan = plan
                     .map_err(|why| Failure::usage(format!("--file {}: {why}", path.display())))?;
                 for text in &plan.notes {
                     note(text);
+                }
+                if !self.ignore_log_dirs {
+                    Box::pin(log_dirs::check(&plan.placements, admin, global)).await?;
                 }
                 (plan.partitions, self.throttle.or(plan.throttle))
             }

@@ -9,6 +9,7 @@ use kuorum_admin_api::PartitionAssignment;
 use kuorum_protocol::text;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 
 /// The titles that `kafka-reassign-partitions` prints above its plans, in order of preference.
 /// `--generate` prints both titles, and the proposed plan is used. `--execute` prints only the
@@ -26,15 +27,26 @@ const DESCRIPTIONS: [&str; 5] = ["adding", "before", "dry_run", "removing", "und
 #[derive(Debug)]
 pub(super) struct Plan {
     pub partitions: Vec<PartitionAssignment>,
+    pub placements: Vec<Placement>,
     pub throttle: Option<i64>,
     /// What the user should know about how the file was read.
     pub notes: Vec<String>,
 }
 
+/// A log directory that the plan names for a replica.
+#[derive(Debug)]
+pub(super) struct Placement {
+    pub topic: String,
+    pub partition: i32,
+    pub broker: i32,
+    pub directory: String,
+}
+
+// `version` and `log_dirs` may have any type, because earlier releases accepted any.
 #[derive(Debug, Deserialize)]
 #[serde(expecting = "an object with a list of partitions")]
 struct Document {
-    version: Option<i64>,
+    version: Option<Value>,
     #[serde(alias = "items")]
     partitions: Vec<Item>,
     throttle: Option<i64>,
@@ -48,29 +60,30 @@ struct Item {
     topic: String,
     partition: i32,
     replicas: Vec<i32>,
-    log_dirs: Option<Vec<String>>,
+    #[serde(default)]
+    log_dirs: Value,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
 
 impl Plan {
     /// Parses the contents of a plan file.
-    pub(super) fn read(file: &[u8], ignore_log_dirs: bool) -> Result<Self, String> {
+    pub(super) fn read(file: &[u8]) -> Result<Self, String> {
         let text = text::read(file).map_err(|error| error.to_string())?;
         let (document, title) = parse(text)?;
-        if let Some(version) = document.version.filter(|version| *version != 1) {
-            return Err(format!("the plan has version {version}; only 1 is known"));
-        }
-        if !ignore_log_dirs {
-            document.partitions.iter().try_for_each(check_log_dirs)?;
-        }
         let mut notes =
             Vec::from_iter(title.map(|title| format!("using the plan under {title:?}")));
+        if let Some(version) = document.version.as_ref().filter(|version| **version != 1) {
+            notes.push(format!(
+                "the plan has version {version}, and is read as version 1"
+            ));
+        }
         let unknown = document.unknown_fields();
         if !unknown.is_empty() {
             let names = Vec::from_iter(unknown).join(", ");
             notes.push(format!("these fields of the plan have no effect: {names}"));
         }
+        let placements = Vec::from_iter(document.partitions.iter().flat_map(Item::placements));
         let items = document.partitions.into_iter();
         let partitions = items.map(|item| PartitionAssignment {
             topic: item.topic,
@@ -79,7 +92,9 @@ impl Plan {
         });
         Ok(Self {
             partitions: partitions.collect(),
-            throttle: document.throttle,
+            placements,
+            // Kafka's tools write -1 for "no throttle".
+            throttle: document.throttle.filter(|throttle| *throttle != -1),
             notes,
         })
     }
@@ -90,6 +105,27 @@ impl Document {
         let of_items = self.partitions.iter().flat_map(|item| item.others.keys());
         let names = self.others.keys().chain(of_items).map(String::as_str);
         names.filter(|name| !DESCRIPTIONS.contains(name)).collect()
+    }
+}
+
+impl Item {
+    fn placements(&self) -> impl Iterator<Item = Placement> {
+        let replicas = self.replicas.iter().enumerate();
+        replicas.filter_map(|(index, broker)| {
+            // A single value instead of a list applies to every replica.
+            let directory = self
+                .log_dirs
+                .get(index)
+                .unwrap_or(&self.log_dirs)
+                .as_str()?;
+            let is_any = directory.is_empty() || directory.eq_ignore_ascii_case(ANY_LOG_DIR);
+            (!is_any).then(|| Placement {
+                topic: self.topic.clone(),
+                partition: self.partition,
+                broker: *broker,
+                directory: directory.to_owned(),
+            })
+        })
     }
 }
 
@@ -116,19 +152,6 @@ fn parse(text: &str) -> Result<(Document, Option<&'static str>), String> {
         // Ignore other trailing text, because `kafka-reassign-partitions` prints advice after the
         // plan.
         _ => Ok((document, title)),
-    }
-}
-
-fn check_log_dirs(item: &Item) -> Result<(), String> {
-    let mut directories = item.log_dirs.iter().flatten();
-    match directories.find(|directory| *directory != ANY_LOG_DIR) {
-        None => Ok(()),
-        Some(directory) => Err(format!(
-            "log_dirs of {}-{} names {directory}, but this command does not choose directories, \
-             and a replica cannot move within its broker. Write \"{ANY_LOG_DIR}\" or pass \
-             --ignore-log-dirs; kafka-reassign-partitions can choose a new replica's directory",
-            item.topic, item.partition
-        )),
     }
 }
 
@@ -166,12 +189,14 @@ mod tests {
                 Some("Proposed"),
             ),
             (executed, Some("under \"Current")),
+            (kafka.replace(":1,", ":2,"), Some("version 2")),
+            (kafka.replace(":1,", ":\"1\","), Some("version \"1\"")),
             (
                 kafka.replace("log_dirs", "logDirs"),
                 Some("effect: logDirs"),
             ),
         ] {
-            let read = Plan::read(text.as_bytes(), false).expect(&text);
+            let read = Plan::read(text.as_bytes()).expect(&text);
             assert_eq!(read.partitions[0].replicas, [4], "{text}");
             assert_eq!(read.notes.len(), usize::from(note.is_some()), "{text}");
             assert!(read.notes.concat().contains(note.unwrap_or("")), "{text}");
@@ -183,8 +208,6 @@ mod tests {
         let kafka = plan(4, "any");
         let utf16: String = kafka.chars().flat_map(|letter| [letter, '\0']).collect();
         for (text, cause) in [
-            (plan(4, "/data/b"), "log_dirs of t-0 names /data/b"),
-            (kafka.replace("\"version\":1", "\"version\":2"), "version 2"),
             (format!("{}\n{kafka}", plan(1, "any")), "several plans"),
             (generated().repeat(2), "several plans"),
             (format!("{kafka}]"), "other text"),
@@ -194,15 +217,37 @@ mod tests {
             (String::new(), "no plan"),
             (utf16, "UTF-16LE"),
         ] {
-            let why = Plan::read(text.as_bytes(), false).expect_err(&text);
+            let why = Plan::read(text.as_bytes()).expect_err(&text);
             assert!(why.contains(cause), "{text}: {why}");
         }
-        assert!(Plan::read(plan(4, "/data/b").as_bytes(), true).is_ok());
+    }
+
+    #[test]
+    fn each_named_directory_belongs_to_its_replica() {
+        for (log_dirs, expected) in [
+            (r#"["any","/b"]"#, &[(5, "/b")][..]),
+            (r#"["/a"]"#, &[(4, "/a")]),
+            (r#""/a""#, &[(4, "/a"), (5, "/a")]),
+            (r#"["ANY",""]"#, &[]),
+            (r#""any""#, &[]),
+            ("[null,null]", &[]),
+            ("null", &[]),
+        ] {
+            let item =
+                format!(r#""topic":"t","partition":0,"replicas":[4,5],"log_dirs":{log_dirs}"#);
+            let text = format!(r#"{{"partitions":[{{{item}}}]}}"#);
+            let read = Plan::read(text.as_bytes()).expect(&text);
+            let placements = read.placements.iter();
+            let found = placements.map(|placement| (placement.broker, &*placement.directory));
+            assert_eq!(Vec::from_iter(found), expected, "{log_dirs}");
+        }
     }
 
     #[test]
     fn a_plan_keeps_its_throttle() {
-        let read = Plan::read(br#"{"items":[],"throttle":7,"dry_run":true}"#, false);
+        let read = Plan::read(br#"{"items":[],"throttle":7,"dry_run":true}"#);
         assert_eq!(read.expect("a plan").throttle, Some(7));
+        let read = Plan::read(br#"{"items":[],"throttle":-1}"#);
+        assert_eq!(read.expect("a plan").throttle, None);
     }
 }
