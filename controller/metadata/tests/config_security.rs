@@ -214,7 +214,7 @@ fn a_typical_kafka_file_with_mutual_tls_and_acls() {
          ssl.principal.mapping.rules=RULE:^CN=(.*?),OU=.*$/$1/L,DEFAULT
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
          allow.everyone.if.no.acl.found=true
-         super.users=User:node;User:CN=ops,O=Example;",
+         super.users=User:node;User:CN=ops,O=Example;User:CN=a,OU=Acme\\\\, Group: Treasury;",
     )
     .unwrap();
     let listener = &config.listeners[0];
@@ -226,11 +226,9 @@ fn a_typical_kafka_file_with_mutual_tls_and_acls() {
         .unwrap();
     let security = &config.security;
     assert!(security.node_principals.contains(&principal));
-    assert!(
-        security
-            .super_users
-            .contains(&Principal::user("CN=ops,O=Example"))
-    );
+    for subject in ["CN=ops,O=Example", r"CN=a,OU=Acme\, Group: Treasury"] {
+        assert!(security.super_users.contains(&Principal::user(subject)));
+    }
     assert_eq!(security.authorizer, Some(AuthorizerMode::Enforce));
     assert!(security.allow_everyone_if_no_acl_found);
     assert!(!security.node_tls.brokers.as_ref().unwrap().verify_host_name);
@@ -617,6 +615,7 @@ fn a_mistake_is_reported_once_with_its_cause() {
         ),
         ("authorizer.mode=audit", "set authorizer.class.name"),
         ("super.users=User:a, User:b", "with `;`"),
+        ("super.users=User:a,Group:b", "with `;`"),
         ("super.users=admin", "write User:NAME"),
         ("super.users=user:admin", "write User:NAME"),
         ("map=CLEINT:SASL_SSL", "has CLEINT but not CLIENT"),

@@ -116,8 +116,8 @@ settings! {
 impl FromValue for BTreeSet<Principal> {
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
         // Reject commas as separators. Certificate subjects contain commas, so such a list would be
-        // read as one long principal.
-        let compact = text.replace(' ', "");
+        // read as one long principal. An escaped comma is part of a subject's value.
+        let compact = text.replace("\\,", "").replace(' ', "");
         if compact.contains(",User:") || compact.contains(",Group:") {
             return Err(format!("{name}: separate principals with `;`, not `,`"));
         }
