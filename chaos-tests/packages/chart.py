@@ -23,6 +23,7 @@ MAX_PAUSE_SECONDS = 3.5
 USER_ID = 1_000_680_000
 BALANCED = "external.type=LoadBalancer,external.allowUnauthenticated=true"
 BOOTSTRAP = "external.bootstrap.enabled=true"
+GOOGLE_IDENTITY = r"serviceAccount.annotations.iam\.gke\.io/gcp-service-account=a"
 REFUSED = {
     "broker.replicas=2": "lower it in config",
     "broker.replica=4": "replica",
@@ -32,7 +33,7 @@ REFUSED = {
     "auth.secret=users": "needs tls.secret",
     "external.type=NodePort": "would open the cluster",
     r"commonLabels.app\.kubernetes\.io/name=x": "sets the label",
-    r"serviceAccount.annotations.iam\.gke\.io/gcp-service-account=a": "serviceAccount.create",
+    rf"{GOOGLE_IDENTITY},config.archive\.url=gs://kuorum": "serviceAccount.create",
     BALANCED: "set external.host",
     BOOTSTRAP: "needs external.type",
     f"{BALANCED},external.type=NodePort,{BOOTSTRAP},external.firstNodePort=31089": "node port",
@@ -231,6 +232,8 @@ def check_identities(cluster: Cluster) -> None:
         (f"serviceAccount.create=true,{client_id}", 2),
         (f"serviceAccount.name=existing,{azure}web.identity", 2),
         (f"{azure}instance", 0),
+        # No archive needs this identity, so the values are accepted without a service account.
+        (GOOGLE_IDENTITY, 0),
         (r"config.archive\.url=s3://kuorum,config.archive\.credentials=web.identity", 0),
     ):
         text = run(*cluster.helm(), "template", "kuorum", CHART, f"--set={values}")

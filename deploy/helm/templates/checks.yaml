@@ -26,8 +26,9 @@
 {{- end }}
 
 {{- $account := .Values.serviceAccount | default dict }}
+{{- $usesIdentity := list .Values.config .Values.broker.config .Values.controller.config | toJson | regexMatch "\"(az|gs)://" }}
 {{- range list "azure.workload.identity/client-id" "iam.gke.io/gcp-service-account" }}
-  {{- if and (hasKey ($account.annotations | default dict) .) (not (include "kuorum.serviceAccount" $)) }}
+  {{- if and $usesIdentity (hasKey ($account.annotations | default dict) .) (not (include "kuorum.serviceAccount" $)) }}
     {{- fail (printf "the pods would not get the identity in %s: set serviceAccount.create=true" .) }}
   {{- end }}
 {{- end }}
