@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use kuorum_admin_api::{self as api, FeatureUpgrade};
+use kuorum_admin_api::{self as api, Broker, FeatureUpgrade};
+use kuorum_metadata::features::FEATURES;
 use reqwest::Method;
 
 use crate::Global;
@@ -44,6 +45,10 @@ impl Features {
             yes,
         } = self
         {
+            if feature.is_empty() && is_from_older_release(&current) {
+                check_no_broker_is_newer(global).await?;
+                note("the active controller runs an older release, and offers only its own levels");
+            }
             let levels = changes(&current, feature).map_err(Failure::usage)?;
             let names: Vec<_> = levels
                 .iter()
@@ -74,6 +79,29 @@ impl Features {
                 }),
             ),
         }
+    }
+}
+
+/// Whether the controller that listed `current` lacks a level that this program knows.
+fn is_from_older_release(current: &api::Features) -> bool {
+    FEATURES.iter().any(|known| {
+        let mut listed = current.features.iter();
+        !listed.any(|feature| feature.name == known.name && feature.max_level >= known.max_level)
+    })
+}
+
+/// An older active controller does not know the new levels, so it would report an unfinished
+/// upgrade as having nothing to raise.
+async fn check_no_broker_is_newer(global: &Global) -> Result<(), Failure> {
+    let version = env!("CARGO_PKG_VERSION");
+    let brokers: Vec<Broker> = Admin::new(global)?.list("/brokers").await?;
+    match brokers.iter().find(|broker| broker.version == version) {
+        None => Ok(()),
+        Some(broker) => Err(Failure::refused(format!(
+            "broker {} runs {version}, but the active controller runs an older release: upgrade \
+             every controller first",
+            broker.id
+        ))),
     }
 }
 
@@ -122,4 +150,37 @@ fn parse_level(text: &str) -> Result<(String, i16), String> {
         .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)))
         .filter(|(_, level)| *level >= 0)
         .ok_or_else(|| "expected NAME=LEVEL, such as kuorum.version=1".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::image::{KUORUM_VERSION, STREAMS_VERSION};
+
+    use super::*;
+
+    #[test]
+    fn a_controller_is_older_if_it_lacks_a_feature_or_a_level() {
+        for (changed, difference, expected) in [
+            (KUORUM_VERSION, Some(0), false),
+            (KUORUM_VERSION, Some(1), false),
+            (KUORUM_VERSION, Some(-1), true),
+            (STREAMS_VERSION, None, true),
+        ] {
+            let listed = FEATURES.iter().filter_map(|known| {
+                let difference = if known.name == changed {
+                    difference?
+                } else {
+                    0
+                };
+                Some(api::Feature {
+                    name: known.name.to_owned(),
+                    level: 0,
+                    max_level: known.max_level + difference,
+                })
+            });
+            let features = listed.collect();
+            let is_older = is_from_older_release(&api::Features { features });
+            assert_eq!(is_older, expected, "{changed} {difference:?}");
+        }
+    }
 }
