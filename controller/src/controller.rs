@@ -82,8 +82,9 @@ pub enum StartError {
         cause: io::Error,
     },
     #[error(
-        "the metadata log in {path} cannot be opened: {cause}. Do not delete single files or \
-         restore an older copy: this controller would forget its votes. If a majority of the other \
+        "the metadata log in {path} cannot be opened: {cause}. If a newer release wrote the log, \
+         start that release again. Do not delete single files or restore an older copy: this \
+         controller would forget its votes. If the log is damaged and a majority of the other \
          controllers runs, move the directory aside, format a new one, start this controller and run \
          `kuorum quorum replace` (docs/quorum.md)"
     )]

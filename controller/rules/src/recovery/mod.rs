@@ -366,7 +366,7 @@ fn broker_blockers(brokers: &[BrokerPlan], choices: &Choices) -> Vec<String> {
         if let Some(why) = missing.filter(|_| !choices.without_brokers.contains(id)) {
             let remedy = match why {
                 NEW_DISK => "restart it on its original disk",
-                _ => "start or restart it",
+                _ => "start or restart it, with this controller's release",
             };
             blockers.push(format!(
                 "broker {id} {why}: {remedy}, or go on with --without-broker {id}"
