@@ -38,11 +38,15 @@ pub(super) async fn check(
         })?;
         let mut placements = placements.into_iter();
         if let Some(unmet) = placements.find(|placement| !is_met(placement, &directories)) {
+            let paths = Vec::from_iter(directories.iter().map(|directory| &*directory.log_dir));
             return Err(Failure::usage(format!(
-                "log_dirs of {}-{} names {} on broker {broker}, but this command does not choose \
-                 directories, and a replica cannot move within its broker. {ADVICE}; \
+                "log_dirs of {}-{} names {} on broker {broker}, which has {}. This command does \
+                 not choose directories, and a replica cannot move within its broker. {ADVICE}; \
                  kafka-reassign-partitions can choose a new replica's directory",
-                unmet.topic, unmet.partition, unmet.directory
+                unmet.topic,
+                unmet.partition,
+                unmet.directory,
+                paths.join(" and ")
             )));
         }
     }
