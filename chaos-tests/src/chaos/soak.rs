@@ -215,14 +215,10 @@ impl Soak<'_> {
                     .map(|fault| scope.spawn(move || injection::inject(lab, fault, topics)))
                     .collect();
                 let operation = operations::operate(lab, round, &self.applications);
-                let operated = Handle::current().block_on(async {
-                    match round.overload {
-                        Some(burst) => {
-                            overload::run(lab, &self.applications, burst, operation).await
-                        }
-                        None => operation.await,
-                    }
-                });
+                let operated = match round.overload {
+                    Some(burst) => overload::run(lab, &self.applications, burst, operation),
+                    None => Handle::current().block_on(operation),
+                };
                 let mut damaged = Vec::new();
                 for thread in threads {
                     damaged.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic))?);
