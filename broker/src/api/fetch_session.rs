@@ -32,6 +32,11 @@ pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
+/// In a cache with this many sessions, a new session replaces an unused one even if slots are free.
+/// Otherwise the sessions of clients that exit without closing them would fill every slot. This is
+/// Kafka's default number of slots, so a client loses its session no sooner than it does there.
+const REPLACE_UNUSED_FROM: usize = 1000;
+
 /// How late a session's place in the order of eviction may be. The order has one lock, which most
 /// requests must not need.
 const ORDER_PRECISION: Duration = Duration::from_secs(10);
@@ -382,10 +387,14 @@ impl State {
             let Some(id) = self.evictable(privileged, now) else {
                 return false;
             };
-            self.close(id);
-            self.evictions += 1;
+            self.evict(id);
         }
         true
+    }
+
+    fn evict(&mut self, id: i32) {
+        self.close(id);
+        self.evictions += 1;
     }
 
     /// Opens a session for `size` partitions and returns its id, if there is room.
@@ -396,6 +405,11 @@ impl State {
         now: Monotonic,
         random: u64,
     ) -> Option<i32> {
+        if self.sessions.len() >= REPLACE_UNUSED_FROM
+            && let Some(unused) = self.evictable(false, now)
+        {
+            self.evict(unused);
+        }
         if !self.make_room(1, size, ask.privileged, now) {
             return None;
         }

@@ -359,6 +359,35 @@ fn the_default_cache_holds_20_000_consumers() {
     assert!(sessions.state.read().has_room(0, 99 * 20_000));
 }
 
+#[test]
+fn abandoned_sessions_do_not_fill_a_large_cache() {
+    // (sessions opened at time 0, whether a follower opens one more, when) ⇒ (sessions, evictions)
+    let rows = [
+        (999, false, 121, (1000, 0)),
+        (1000, false, 120, (1001, 0)),
+        (1000, true, 120, (1001, 0)),
+        (1000, false, 121, (1000, 1)),
+        (3000, true, 121, (3000, 1)),
+    ];
+    for (count, privileged, seconds, expected) in rows {
+        let sessions = FetchSessions::new(25_000);
+        for random in 0..count {
+            try_open(&sessions, 1, 0, random);
+        }
+        let request = SessionRequest {
+            privileged,
+            ..ask(0, 0)
+        };
+        let plan = sessions.begin(request, vec![wanted(0, 0)], &[], at(seconds), count);
+        assert_ne!(sessions.finish(plan.expect("answered")), 0);
+        assert_eq!(
+            sessions.counts(),
+            expected,
+            "{count} {privileged} {seconds}"
+        );
+    }
+}
+
 /// The refusal would block if it locked the cache for writing, or examined a younger session.
 #[test]
 fn a_refusal_examines_only_the_oldest_session() {
