@@ -206,7 +206,12 @@ public class Streams {
             await();
             leave(second);
         });
-        check("the stopped application continues as a classic group", () -> continueWith(folder.resolve("first"), "classic"));
+        check("the stopped application continues as a classic group", () -> {
+            // The coordinator returns to the restarted broker at about this time. Java does not repeat a leave that gets
+            // NOT_COORDINATOR, so its member stays until the session ends.
+            until("the group is empty", () -> group(admin).groupState() == GroupState.EMPTY);
+            continueWith(folder.resolve("first"), "classic");
+        });
         check("and then as a streams group again", () -> continueWith(folder.resolve("second"), "streams"));
         check("the tools reset and delete the stopped group", () -> run(System.getenv("TOOLS"), "stopped", APP, LINES));
     }
