@@ -9,10 +9,9 @@ pub fn murmur2(data: &[u8]) -> i32 {
     const R: u32 = 24;
 
     let mut hash = SEED ^ data.len() as u32;
-    let words = data.chunks_exact(4);
-    let tail = words.remainder();
+    let (words, tail) = data.as_chunks();
     for word in words {
-        let mut k = u32::from_le_bytes(word.try_into().expect("a chunk has four bytes"));
+        let mut k = u32::from_le_bytes(*word);
         k = k.wrapping_mul(M);
         k ^= k >> R;
         hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);

@@ -42,7 +42,7 @@ impl FetchMemory {
         };
         let _ = self
             .used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, taken);
         Reservation {
             memory: Arc::clone(self),
             bytes,

@@ -49,7 +49,7 @@ pub fn routes() -> Router<Weak<HttpServices>> {
 }
 
 fn summary(id: &str, known: &Transaction, now: Timestamp) -> api::Transaction {
-    let started = Some(known.started_at).filter(|_| known.state.is_open());
+    let started = known.state.is_open().then_some(known.started_at);
     api::Transaction {
         id: id.to_owned(),
         state: known.state.name().to_owned(),

@@ -179,7 +179,7 @@ mod tests {
         for (every, taken_after) in [(10_000, LINGER), (400, MAX_LINGER)] {
             let began = Instant::now();
             let coming = async {
-                for index in 0.. {
+                for index in 0..=PartitionIndex::MAX {
                     push(&placements, index);
                     tokio::time::sleep(Duration::from_millis(every)).await;
                 }

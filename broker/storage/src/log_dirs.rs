@@ -750,7 +750,7 @@ impl<D: Dir> LogDirs<D> {
         let one_less = |count: u64| Some(count.saturating_sub(1));
         let _ = directory
             .partitions
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         Ok(renamed)
     }
 

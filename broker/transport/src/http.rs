@@ -115,7 +115,7 @@ pub async fn serve_with<L: Accepting>(
     });
     let connections = TaskTracker::new();
     let accept = async {
-        for number in 1.. {
+        for number in 1..=u64::MAX {
             let permit = Arc::clone(&permits).acquire_owned().await;
             match listener.accept().await {
                 Ok((stream, address)) => {

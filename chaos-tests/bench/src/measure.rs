@@ -43,7 +43,6 @@ impl Table {
     }
 
     /// An error if a limit was missed.
-    #[must_use]
     pub fn verdict(&self, program: &str) -> ExitCode {
         for missed in &self.missed {
             eprintln!("{program}: missed: {missed}");

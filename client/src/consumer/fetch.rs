@@ -35,7 +35,7 @@ impl Consumer {
             let (link, result) = match link {
                 Ok(link) => {
                     let result = session.fetch(&link, i16::MAX, request, deadline).await;
-                    (Some(link).filter(|_| result.is_ok()), result)
+                    (result.is_ok().then_some(link), result)
                 }
                 Err(error) => (None, Err(error)),
             };

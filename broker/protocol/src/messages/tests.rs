@@ -335,7 +335,7 @@ fn a_count_is_believed_only_as_far_as_the_bytes_go() {
                         let bytes: Bytes = std::iter::repeat_n(0, head)
                             .chain(count.iter().copied())
                             .collect();
-                        let decoded = decode_body::<M>(version, bytes.clone());
+                        let decoded = decode_body::<M>(version, bytes);
                         if let Ok(message) = decoded {
                             // Decoding can succeed if the would-be count landed in a numeric field,
                             // where any value is valid. The message must then still be small.

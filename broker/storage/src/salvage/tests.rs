@@ -470,7 +470,7 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
         let two = kept(log.salvage(Offset(0), &later, &dir, ALWAYS));
         let place = (two.first_offset, two.end_offset, two.complete);
         assert_eq!(place, (Offset(first), Offset(120), true), "cut at {cut}");
-        let contents = Contents::of(&dir, two.clone());
+        let contents = Contents::of(&dir, two);
         let summary = contents.summarise().unwrap();
         assert_eq!(summary.records, 120 - first as u64);
 

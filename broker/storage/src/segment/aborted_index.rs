@@ -37,8 +37,8 @@ fn written(aborted: &EndedTransaction) -> RawEntry {
         aborted.marker.0,
         aborted.stable.0,
     ];
-    for (field, number) in entry[2..].chunks_exact_mut(8).zip(numbers) {
-        field.copy_from_slice(&number.to_be_bytes());
+    for (field, number) in entry[2..].as_chunks_mut().0.iter_mut().zip(numbers) {
+        *field = number.to_be_bytes();
     }
     entry
 }

@@ -59,7 +59,7 @@ impl Probes {
 
     /// Probes until it is dropped.
     pub async fn run(self, targets: impl Fn() -> Vec<ProbeTarget>) {
-        for round in 0.. {
+        for round in 0..=usize::MAX {
             sleep(ROUND).await;
             let targets = targets();
             self.round(round, targets).await;

@@ -634,7 +634,7 @@ impl State {
                 _ => {}
             }
         }
-        let calm_since = Some(calm_since).filter(|_| !waiting.is_empty());
+        let calm_since = (!waiting.is_empty()).then_some(calm_since);
         (owners, read, waiting, calm_since)
     }
 

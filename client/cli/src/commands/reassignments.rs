@@ -185,7 +185,7 @@ impl Cancel {
             )),
             Some(first) if count == all => Err(first),
             Some(first) => {
-                first.report();
+                let _ = first.report();
                 Err(Failure::partial(format!(
                     "{} not cancelled",
                     counted(count as u64, "move was", "moves were")

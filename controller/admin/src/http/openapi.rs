@@ -101,7 +101,7 @@ fn describe_permission(operation: &mut Operation, permission: Permission) {
 /// Completes the OpenAPI description of one endpoint: adds the error responses that endpoints have
 /// in common, and fills in their schemas.
 fn complete(operation: &mut Operation, path: &str, is_change: bool) {
-    if let Some(body) = &mut operation.request_body
+    if let Some(RefOr::T(body)) = &mut operation.request_body
         && OPTIONAL_BODY_PATHS.contains(&path)
     {
         body.required = None;
@@ -126,7 +126,9 @@ fn complete(operation: &mut Operation, path: &str, is_change: bool) {
                 answer.description = meaning.to_owned();
             }
             let problem = Content::new(Some(Ref::from_schema_name("Problem")));
-            answer.content.insert(PROBLEM_JSON.to_owned(), problem);
+            answer
+                .content
+                .insert(PROBLEM_JSON.to_owned(), problem.into());
         }
     }
     for (status, answer) in answers {
@@ -137,7 +139,7 @@ fn complete(operation: &mut Operation, path: &str, is_change: bool) {
         let mut header = |name: &str, kind: Type, about: &str| {
             let mut header = Header::new(Object::with_type(kind));
             header.description = Some(about.to_owned());
-            answer.headers.insert(name.to_owned(), header);
+            answer.headers.insert(name.to_owned(), header.into());
         };
         let id = "The request id, which also appears in the controllers' logs";
         header(HEADER_REQUEST_ID, Type::String, id);

@@ -350,9 +350,7 @@ mod tests {
             (5, 5),
             (5, 3),
         ] {
-            let hashes = 0..before * after;
-            let moved = hashes
-                .clone()
+            let moved = (0..before * after)
                 .filter(|hash| hash % before != hash % after)
                 .count();
             let share = if after > before {

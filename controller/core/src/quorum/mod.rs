@@ -695,6 +695,7 @@ impl Quorum {
     }
 
     /// Handles a peer's AppendEntries request and returns openraft's result unchanged.
+    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
     pub async fn on_append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -719,6 +720,7 @@ impl Quorum {
     }
 
     /// Handles a peer's RequestVote request.
+    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
     pub async fn on_vote(
         &self,
         mut request: VoteRequest<ControllerId>,
@@ -752,6 +754,7 @@ impl Quorum {
     }
 
     /// Handles one chunk of a snapshot.
+    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
     pub async fn on_snapshot(
         &self,
         request: InstallSnapshotRequest<TypeConfig>,

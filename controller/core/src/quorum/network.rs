@@ -312,6 +312,7 @@ impl Peer {
             .json(body)
     }
 
+    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
     async fn send<Q, A, E>(
         &self,
         action: RPCTypes,

@@ -221,7 +221,7 @@ impl MetadataImage {
                 continue;
             }
             let line = serde_json::to_vec(&record).expect("records serialize to JSON");
-            for byte in line.into_iter().chain([b'\n']) {
+            for byte in line.into_iter().chain(*b"\n") {
                 digest = (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
             }
         }

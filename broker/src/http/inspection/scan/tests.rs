@@ -319,7 +319,7 @@ async fn any_text_that_is_shown_or_encoded_in_a_record_is_found() {
         let (bytes, place) = (Some(stored.as_bytes()), random.random_range(0..3_usize));
         let headers = [(
             "h".to_owned(),
-            Some(Bytes::from(stored.clone())).filter(|_| place == 2),
+            (place == 2).then(|| Bytes::from(stored.clone())),
         )];
         let mut builder =
             BatchBuilder::new([Codec::None, Codec::Lz4][random.random_range(0..2_usize)]);

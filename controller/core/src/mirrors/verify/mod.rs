@@ -289,10 +289,7 @@ impl Run<'_> {
             let result = if *is_at_source {
                 Box::pin(self.partition(extent, &mut comparison, end)).await
             } else {
-                comparison.skip(
-                    Some(DifferenceKind::SourceGone).filter(|_| start < end),
-                    end,
-                );
+                comparison.skip((start < end).then_some(DifferenceKind::SourceGone), end);
                 Ok(())
             };
             let reached = comparison.position();
