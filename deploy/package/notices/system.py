@@ -1,7 +1,6 @@
-"""What the build machine contributes: Rust's standard library, and files of Debian packages."""
+"""What the build machine contributes: Rust's standard library, and files of its packages."""
 
-from __future__ import annotations
-
+import json
 import re
 import shutil
 import subprocess
@@ -47,7 +46,7 @@ def rust_library(destination: Path) -> Component:
 def packaged(name: str, file: Path) -> Component:
     package = package_of(file)
     if not package:
-        return unknown(name, LICENCES[name], file)
+        return gcc_from_conda(file) or unknown(name, LICENCES[name], file)
     control, root = package
     # The field omits whatever equals the binary package's name and version.
     source, _, version = control.get("Source", control["Package"]).rstrip(")").partition(" (")
@@ -66,9 +65,27 @@ def packaged(name: str, file: Path) -> Component:
     )
 
 
+def gcc_from_conda(file: Path) -> Component | None:
+    """A GCC that is newer than Debian's often comes from conda-forge."""
+    file = file.resolve()
+    for prefix in file.parents:
+        # GCC's packages have the runtime exception, but not the GPL that it amends.
+        texts = [prefix / "share/licenses/gcc/RUNTIME.LIBRARY.EXCEPTION", COMMON_LICENCES / "GPL-3"]
+        for path in prefix.glob("conda-meta/libgcc*.json"):
+            package = json.loads(read(path))
+            if str(file.relative_to(prefix)) in package["files"] and all(map(Path.exists, texts)):
+                purl = "pkg:conda/{name}@{version}?build={build}&subdir={subdir}".format(**package)
+                return Component(
+                    new_entry("gcc", package["version"], package["license"], purl),
+                    f"the recipe in the conda package {package['fn']}",
+                    [read(text) for text in texts],
+                )
+    return None
+
+
 def unknown(name: str, licence: str, file: Path) -> Component:
     print(
-        f"notices: warning: {file} is from no Debian package, so the version and the licence text "
+        f"notices: warning: {file} is from no known package, so the version and the licence text "
         f"of {name} are missing. Add them before you pass this build on",
         file=sys.stderr,
     )
