@@ -15,10 +15,10 @@ fill() { # folder list command…
     rm -rf "$folder"
     { mkdir -p "$folder" && "$@" && cp "$list" "$folder/list"; } || { rm -rf "$folder"; exit 1; }
 }
-venv() { # folder list
+venv() { # folder list [python]
     need python3 "librdkafka, kafka-python and the admin API"
-    packages() { python3 -m venv "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2"; }
-    fill "$work/$1" "$here/$2" packages "$work/$1" "$here/$2"
+    packages() { "$3" -m venv "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2"; }
+    fill "$work/$1" "$here/$2" packages "$work/$1" "$here/$2" "${3:-python3}"
 }
 jars() { # folder list
     need java "the Java client and Kafka's tools"
@@ -45,10 +45,6 @@ debian_packages() { # folder list purpose
     )
     fill "$work/$1" "$here/$2" packages "$work/$1" "$here/$2"
 }
-recent_node() { # purpose
-    printf '%s\n' v22.22.0 "$(node --version)" | sort -CV ||
-        conda_packages nodejs node/nodejs.txt "$1, unless Node.js is 22.22 or newer"
-}
 go_program() { # name list [package]
     need go franz-go
     (cd "$here/go" && go build -modfile="$2" -o "$work/$1" "${3:-.}") || exit 1
@@ -56,7 +52,10 @@ go_program() { # name list [package]
 for client in "$@"; do
     case $client in
         librdkafka | kafka-python | logins | share-librdkafka | share-stories | share-mirror | static-members) venv python python/requirements.txt ;;
-        older-librdkafka | older-kafka-python) venv older-python python/older.txt ;;
+        older-librdkafka | older-kafka-python)
+            # The wheels that contain librdkafka 2.0 exist only up to Python 3.11.
+            conda_packages older-interpreter python/older-interpreter.txt "the older Python clients"
+            venv older-python python/older.txt "$work/older-interpreter/bin/python3" ;;
         java) jars jars pom.xml; jars logging-jars logging.xml ;;
         tools | security-tools | share-tools | java-examples) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
@@ -107,8 +106,7 @@ for client in "$@"; do
         # These two suites also restore a cluster from S3.
         archive-azure)
             "$here/install.sh" archive-s3 || exit 1
-            modules azurite azurite.json
-            recent_node Azurite ;;
+            modules azurite azurite.json ;;
         archive-google)
             "$here/install.sh" archive-s3 || exit 1
             need go fake-gcs-server
@@ -128,9 +126,7 @@ for client in "$@"; do
         older-franz-go) go_program older-franz-go older.mod ;;
         kafkajs) modules node package.json ;;
         older-kafkajs) modules older-node older.json ;;
-        platformatic)
-            modules platformatic platformatic.json
-            recent_node @platformatic/kafka ;;
+        platformatic) modules platformatic platformatic.json ;;
         *) echo "conformance: no client is called '$client'" >&2; exit 1 ;;
     esac
 done

@@ -130,7 +130,7 @@ for story in $clients; do
         java-examples) PROXY_PORT=$((PORT_BASE + 85)) "$here/tools/examples.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
-        platformatic) (cd "$work/platformatic" && PATH="$work/nodejs/bin:$PATH" node platformatic.js) ;;
+        platformatic) (cd "$work/platformatic" && node platformatic.js) ;;
         rust) "$HARNESS" conformance ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;

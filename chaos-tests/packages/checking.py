@@ -3,12 +3,11 @@
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 import waiting
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -33,7 +32,7 @@ def run(*command: str | Path, seconds: float = 300) -> str:
     return done.stdout
 
 
-def wait_for(
+def wait_for[T](
     what: str, probe: Callable[[], T | None], seconds: float = 120, interval: float = 0.2
 ) -> T:
     found = waiting.wait_for(

@@ -51,7 +51,7 @@ class Container:
         variables = [f"--env={name}={value}" for name, value in (env or {}).items()]
         self.id = docker("create", "--pull=never", *options, *variables, image, *command)
 
-    def __enter__(self) -> "Container":
+    def __enter__(self) -> Container:
         with contextlib.ExitStack() as on_failure:
             on_failure.callback(self.remove)
             docker("start", self.id)

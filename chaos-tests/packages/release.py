@@ -25,7 +25,7 @@ class Cluster:
     context: str
 
     @staticmethod
-    def from_environment() -> "Cluster":
+    def from_environment() -> Cluster:
         """Never uses a current context, which may be any cluster that its owner last worked on."""
         path = Path(os.environ.get("CHART_KUBECONFIG", "")).resolve()
         require(path.is_file(), "set CHART_KUBECONFIG to the kubeconfig of a cluster for tests")

@@ -42,8 +42,8 @@ class Field:
     nullable: bool = False
     default: Any = None
     tag: int | None = None
-    element: "Field | None" = None
-    fields: tuple["Field", ...] = ()
+    element: Field | None = None
+    fields: tuple[Field, ...] = ()
 
 
 def load_schemas(jar: Path) -> None:

@@ -5,7 +5,6 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from typing import TypeVar
 
 import codec
 import sasl
@@ -20,10 +19,9 @@ from waiting import wait_for
 RETRIED = {14, 51}
 TOPIC, BROKER = 2, 4
 RUN = secrets.token_hex(4)
-T = TypeVar("T")
 
 
-def poll(what: str, probe: Callable[[], T], until: Callable[[T], object] = bool) -> T:
+def poll[T](what: str, probe: Callable[[], T], until: Callable[[T], object] = bool) -> T:
     return wait_for(
         what,
         probe,

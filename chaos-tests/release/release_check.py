@@ -261,7 +261,7 @@ class Check:
                     may_be_kept.setdefault(decision.commit, []).append(part.name)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for row in rows:
-            print(f"| {' | '.join(map(str.ljust, row, widths))} |")
+            print(f"| {' | '.join(map(str.ljust, row, widths, strict=True))} |")
         passed = f"{len(parts) - len(remaining)} of {len(parts)} parts have passed"
         print(f"\n{self.target}: {passed}{f', {older} of them on older programs' if older else ''}")
         if remaining:

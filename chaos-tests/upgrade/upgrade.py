@@ -7,8 +7,6 @@ This is repeated with the files that the older `kuorum security init` writes.
 --stored: each archived cluster must open with everything that its expected file lists.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import json

@@ -39,7 +39,7 @@ $tools/node_modules/.bin/tsc --project $config
 files {controller,chaos-tests}/page/'*'.{js,ts,css} |
     xargs $tools/node_modules/.bin/prettier --config $config/prettier.json --log-level warn --check
 
-files '*.c' | xargs gcc -fsyntax-only -Wall -Wextra -Werror
+files '*.c' | xargs gcc -std=gnu23 -fsyntax-only -Wall -Wextra -Werror
 # These need large downloads, so their install.sh lints them.
 others=':!chaos-tests/packages/modules'
 for module in $(files '*/go.mod' "$others" | xargs dirname); do
@@ -48,5 +48,5 @@ done
 chaos-tests/conformance/install.sh streams system-tests
 # The jars' manifests and annotations name optional libraries, which `path` and `classfile` report.
 files '*.java' "$others" |
-    xargs javac -Xlint:all,-path,-classfile -Werror -proc:none -d $tools/classes \
+    xargs javac --release 25 -Xlint:all,-path,-classfile -Werror -proc:none -d $tools/classes \
         -cp "${CONFORMANCE_DIR:-.conformance}/programs-jars/*:${CONFORMANCE_DIR:-.conformance}/system-tests-jars/*"

@@ -65,7 +65,7 @@ static void receive(int device, int64_t delay_ns) {
     }
     packet = realloc(packet, sizeof *packet + size);
     if (!packet) err(1, "realloc");
-    packet->next = NULL;
+    packet->next = nullptr;
     packet->due = now() + delay_ns;
     packet->size = size;
     if (oldest) newest->next = packet;
@@ -101,7 +101,7 @@ int main(int argc, char **argv) {
             {.fd = device, .events = queued_bytes < QUEUED_BYTES_MAX ? POLLIN : 0},
             {.fd = STDIN_FILENO, .events = POLLIN},
         };
-        if (ppoll(ready, 2, &timeout, NULL) < 0 && errno != EINTR) err(1, "ppoll");
+        if (ppoll(ready, 2, &timeout, nullptr) < 0 && errno != EINTR) err(1, "ppoll");
         if (ready[1].revents) return 0;
         /* Reads and writes take turns, so that a burst of either cannot hold up the other. */
         if (ready[0].revents) receive(device, delay_ns);

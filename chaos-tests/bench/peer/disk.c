@@ -160,7 +160,7 @@ static void serve(pid_t program) {
         int64_t left = finish_syncs();
         struct timespec timeout = {left / SECOND_NS, left % SECOND_NS};
         struct pollfd calls = {.fd = listener, .events = POLLIN};
-        if (ppoll(&calls, 1, &timeout, NULL) > 0) receive();
+        if (ppoll(&calls, 1, &timeout, nullptr) > 0) receive();
     }
 }
 
@@ -168,7 +168,7 @@ int main(int argc, char **argv) {
     if (argc < 3) errx(2, "usage: disk STATE_FILE PROGRAM [argument]…");
     int fd = open(argv[1], O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0 || ftruncate(fd, sizeof *state)) err(1, "%s", argv[1]);
-    state = mmap(NULL, sizeof *state, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    state = mmap(nullptr, sizeof *state, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (state == MAP_FAILED) err(1, "%s", argv[1]);
 
     struct rlimit files;

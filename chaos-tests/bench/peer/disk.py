@@ -41,7 +41,7 @@ def wrap(programs: Path, directory: Path) -> Path:
     broker, emulator = directory / "kuorum-broker", directory / "disk"
     if not broker.exists():
         directory.mkdir(exist_ok=True)
-        output("gcc", "-O2", "-o", emulator, HERE / "disk.c")
+        output("gcc", "-std=gnu23", "-O2", "-o", emulator, HERE / "disk.c")
         for name in ("kuorum", "kuorum-controller"):
             (directory / name).symlink_to(programs / name)
         wrapper, real = shlex.quote(str(emulator)), shlex.quote(str(programs / broker.name))

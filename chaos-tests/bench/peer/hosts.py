@@ -135,7 +135,7 @@ class Hosts(contextlib.ExitStack):
         super().__init__()
         self.program = scratch / "delay"
         self.delays: list[subprocess.Popen[bytes]] = []
-        output("gcc", "-O2", "-o", self.program, HERE / "delay.c")
+        output("gcc", "-std=gnu23", "-O2", "-o", self.program, HERE / "delay.c")
         tcp = TCP_DEFAULTS | tcp
         self.description = ", ".join(
             [f"MTU {mtu}", congestion, *(f"`{key}={value}`" for key, value in tcp.items())])

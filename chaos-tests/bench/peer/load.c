@@ -159,7 +159,7 @@ static void create(void) {
     }
     for (int i = 0; i < asked.config_count; i++)
         rd_kafka_NewTopic_set_config(new, asked.configs[i], split(asked.configs[i]));
-    rd_kafka_CreateTopics(client, &new, 1, NULL, queue);
+    rd_kafka_CreateTopics(client, &new, 1, nullptr, queue);
     await_answer(queue, rd_kafka_CreateTopics_result_topics);
     await_committed(0);
 }
@@ -167,7 +167,7 @@ static void create(void) {
 static void delete(void) {
     rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
     rd_kafka_DeleteTopic_t *old = rd_kafka_DeleteTopic_new(asked.topic);
-    rd_kafka_DeleteTopics(client, &old, 1, NULL, queue);
+    rd_kafka_DeleteTopics(client, &old, 1, nullptr, queue);
     await_answer(queue, rd_kafka_DeleteTopics_result_topics);
 }
 
@@ -202,7 +202,7 @@ static void allow(void) {
         RD_KAFKA_RESOURCE_TOPIC, asked.topic, RD_KAFKA_RESOURCE_PATTERN_PREFIXED, asked.principal,
         "*", RD_KAFKA_ACL_OPERATION_ALL, RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW, why, sizeof why);
     if (!acl) die("allow", why);
-    rd_kafka_CreateAcls(client, &acl, 1, NULL, queue);
+    rd_kafka_CreateAcls(client, &acl, 1, nullptr, queue);
     const rd_kafka_acl_result_t **all = rd_kafka_CreateAcls_result_acls(await_event(queue), &count);
     check_error("allow", rd_kafka_acl_result_error(all[0]));
 }
@@ -274,7 +274,7 @@ static void *poll_for_ever(void *unused) {
 
 static void send_record(int partition, char *payload, long record) {
     long key = asked.keys ? lrand48() % asked.keys : 0;
-    while (rd_kafka_produce(topic, partition, 0, payload, asked.size, asked.keys ? &key : NULL,
+    while (rd_kafka_produce(topic, partition, 0, payload, asked.size, asked.keys ? &key : nullptr,
                             asked.keys ? sizeof key : 0, (void *)record)) {
         rd_kafka_resp_err_t error = rd_kafka_last_error();
         if (error != RD_KAFKA_RESP_ERR__QUEUE_FULL) check("produce", error);
@@ -298,7 +298,7 @@ static char *begin_writing(void) {
     check("first write", rd_kafka_flush(client, PATIENCE_S * 1000));
     await_committed(asked.partitions);
     start_clock();
-    if (pthread_create(&poller, NULL, poll_for_ever, NULL)) die("poller", "no thread");
+    if (pthread_create(&poller, nullptr, poll_for_ever, nullptr)) die("poller", "no thread");
     return (char *)pool;
 }
 
@@ -370,7 +370,7 @@ static double transact(rd_kafka_t *producer, rd_kafka_topic_t *to, int partition
     if (!asked.batches_only) check_error("begin", rd_kafka_begin_transaction(producer));
     for (long i = 0; i < asked.records; i++) {
         if (asked.all_partitions) partition = i % asked.partitions;
-        if (rd_kafka_produce(to, partition, 0, payload, asked.size, NULL, 0, NULL))
+        if (rd_kafka_produce(to, partition, 0, payload, asked.size, nullptr, 0, nullptr))
             check("produce", rd_kafka_last_error());
     }
     double began = now();
@@ -381,7 +381,7 @@ static double transact(rd_kafka_t *producer, rd_kafka_topic_t *to, int partition
 
 static void *run_producer(void *producer) {
     const struct rd_kafka_metadata *metadata;
-    rd_kafka_topic_t *to = rd_kafka_topic_new(producer, asked.topic, NULL);
+    rd_kafka_topic_t *to = rd_kafka_topic_new(producer, asked.topic, nullptr);
     char *payload = calloc(asked.size + 1, 1);
     if (!payload) die("payloads", "out of memory");
     check(asked.topic, rd_kafka_metadata(producer, 0, to, &metadata, PATIENCE_S * 1000));
@@ -400,7 +400,7 @@ static void *run_producer(void *producer) {
         seen.records++;
         pthread_mutex_unlock(&counting);
     }
-    return NULL;
+    return nullptr;
 }
 
 /* In the result, `records` counts transactions. */
@@ -408,7 +408,7 @@ static void commit(void) {
     if (asked.producers < 1) die("-t", "at least one producer");
     pthread_t threads[asked.producers];
     await_committed(0);
-    pthread_barrier_init(&all_producers, NULL, asked.producers);
+    pthread_barrier_init(&all_producers, nullptr, asked.producers);
     for (int i = 0; i < asked.producers; i++) {
         char id[32];
         snprintf(id, sizeof id, "bench-%d", i);
@@ -419,9 +419,9 @@ static void commit(void) {
         rd_kafka_conf_set_dr_msg_cb(conf, require_delivery);
         rd_kafka_t *producer = rd_kafka_new(RD_KAFKA_PRODUCER, conf, why, sizeof why);
         if (!producer) die("producer", why);
-        if (pthread_create(&threads[i], NULL, run_producer, producer)) die("producer", "no thread");
+        if (pthread_create(&threads[i], nullptr, run_producer, producer)) die("producer", "no thread");
     }
-    for (int i = 0; i < asked.producers; i++) pthread_join(threads[i], NULL);
+    for (int i = 0; i < asked.producers; i++) pthread_join(threads[i], nullptr);
     print_totals();
     print_latencies();
     puts("}");
@@ -471,7 +471,7 @@ static void read_all(void) {
         start_reading(queue, 0);
         for (double end = now() + PATIENCE_S; seen.records < wanted;) {
             long before = seen.records;
-            rd_kafka_consume_callback_queue(queue, 100, consumed, NULL);
+            rd_kafka_consume_callback_queue(queue, 100, consumed, nullptr);
             if (seen.records > before) end = now() + PATIENCE_S;
             if (now() > end) die("read", "records are missing");
         }
@@ -485,7 +485,7 @@ static void followed(rd_kafka_message_t *message, void *opaque) {
     check("read", message->err);
     if (asked.from_broker && rd_kafka_message_broker_id(message) != asked.from_broker) return;
     consumed(message, opaque);
-    double age = seconds_of(CLOCK_REALTIME) - rd_kafka_message_timestamp(message, NULL) / 1e3;
+    double age = seconds_of(CLOCK_REALTIME) - rd_kafka_message_timestamp(message, nullptr) / 1e3;
     if (asked.marks) {
         double due_at;
         if (message->len < sizeof due_at) die("-m", "a record has no mark");
@@ -500,7 +500,7 @@ static void follow(void) {
     rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
     start_reading(queue, RD_KAFKA_OFFSET_END);
     for (seen.start = now(); now() < seen.start + asked.seconds;)
-        rd_kafka_consume_callback_queue(queue, 100, followed, NULL);
+        rd_kafka_consume_callback_queue(queue, 100, followed, nullptr);
     print_totals();
     print_latencies();
     puts("}");
@@ -528,7 +528,7 @@ static void print_cost(double began) {
 static void send_copies(char *value, long count) {
     for (long n = 0; n < count; n++) {
         while (rd_kafka_produce(topic, n % asked.partitions, RD_KAFKA_MSG_F_COPY, value, asked.size,
-                                NULL, 0, NULL)) {
+                                nullptr, 0, nullptr)) {
             rd_kafka_resp_err_t error = rd_kafka_last_error();
             if (error != RD_KAFKA_RESP_ERR__QUEUE_FULL) check("produce", error);
             rd_kafka_poll(client, 10);
@@ -642,10 +642,10 @@ int main(int argc, char **argv) {
     if (consumes) avoid_fetch_backoff(conf);
     client = rd_kafka_new(reads ? RD_KAFKA_CONSUMER : RD_KAFKA_PRODUCER, conf, why, sizeof why);
     if (!client) die("client", why);
-    topic = rd_kafka_topic_new(client, asked.topic, NULL);
+    topic = rd_kafka_topic_new(client, asked.topic, nullptr);
 
     pthread_t printer;
-    if (asked.prints_progress && pthread_create(&printer, NULL, print_progress, NULL))
+    if (asked.prints_progress && pthread_create(&printer, nullptr, print_progress, nullptr))
         die("printer", "no thread");
     if (!strcmp(verb, "read")) read_all();
     else if (!strcmp(verb, "follow")) follow();

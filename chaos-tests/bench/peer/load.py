@@ -34,7 +34,7 @@ def build():
         return
     WORK.mkdir(parents=True, exist_ok=True)
     try:
-        output("gcc", "-O2", "-o", PROGRAM, source, "-lrdkafka", "-lpthread", "-lm")
+        output("gcc", "-std=gnu23", "-O2", "-o", PROGRAM, source, "-lrdkafka", "-lpthread", "-lm")
     except (Failure, OSError) as problem:
         raise Failure(f"the load program needs gcc and librdkafka-dev: {problem}") from None
 

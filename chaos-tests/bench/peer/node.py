@@ -31,7 +31,7 @@ class Node:
         self.port: int = options.port
         self.cleanup = contextlib.ExitStack()
 
-    def __enter__(self) -> "Node":
+    def __enter__(self) -> Node:
         self.directory = Path(tempfile.mkdtemp(prefix="node-", dir=self.scratch))
         self.data, self.log = self.directory / "data", self.directory / "log"
         with self.cleanup:

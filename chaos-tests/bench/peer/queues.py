@@ -54,7 +54,7 @@ class Figure(NamedTuple):
 class Workers:
     """A running workers/main.go."""
 
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
 
     def progress(self) -> dict[str, int]:

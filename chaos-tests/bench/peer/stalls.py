@@ -56,7 +56,7 @@ def run(options: Namespace, scratch: Path) -> list[str]:
             after = settled(cluster.brokers)
             stream.stop()
             result = stream.result()
-    rows = list(zip(before, map(max, *peaks), after, strict=True))
+    rows = list(zip(before, map(max, *peaks, strict=True), after, strict=True))
     held = result["mb"] / result["seconds"]
     print_table(f"Anonymous memory around {STALLS} stalls of {STALL_S} s at {held:.0f} MB/s, MB",
                 ["broker", "before", "peak", f"{CALM_S} s later"],

@@ -2,7 +2,6 @@
 
 import hmac
 import json
-import os
 import secrets
 import time
 from base64 import b64decode, b64encode
@@ -123,10 +122,7 @@ def open_bucket() -> Iterator[Azurite]:
             "--blobHost", "127.0.0.1", "--blobPort", str(bucket.store_port),
             "--location", directory,
         ]  # fmt: skip
-        variables = {
-            "AZURITE_ACCOUNTS": f"{ACCOUNT}:{bucket.key}",
-            "PATH": f"{WORK}/nodejs/bin:{os.environ['PATH']}",
-        }
+        variables = {"AZURITE_ACCOUNTS": f"{ACCOUNT}:{bucket.key}"}
         log = Path(directory, "log")
         with running(command, bucket.store_port, log, **variables), bucket.serving():
             bucket.call("PUT", "/kuorum?restype=container")

@@ -7,7 +7,7 @@
   <!-- The server's archive, which contains its own dependencies. -->
   <dependencies>
     <dependency>
-      <groupId>org.keycloak</groupId><artifactId>keycloak-quarkus-dist</artifactId><version>26.5.6</version>
+      <groupId>org.keycloak</groupId><artifactId>keycloak-quarkus-dist</artifactId><version>26.7.3</version>
       <type>tar.gz</type>
       <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>

@@ -49,7 +49,7 @@ class Application:
         self.random = random.Random(os.environ["SEED"] + name)
         self.transaction_began: float | None = None
 
-    def run(self, body: Callable[["Application"], None]) -> None:
+    def run(self, body: Callable[[Application], None]) -> None:
         while True:
             try:
                 body(self)

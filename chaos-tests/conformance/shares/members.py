@@ -85,7 +85,7 @@ class Member:
         self.held: list[Record] = []
         client.call("open", self.name, group, topic, max_records)
 
-    def __enter__(self) -> "Member":
+    def __enter__(self) -> Member:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,7 +1,5 @@
 """Makes keys, certificates and stores with openssl and keytool, each when it is first needed."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import time

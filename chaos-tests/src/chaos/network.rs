@@ -229,7 +229,7 @@ fn build_delay_program(directory: &Path) -> Result<PathBuf> {
     let (source, program) = (directory.join("delay.c"), directory.join("delay"));
     std::fs::write(&source, DELAY_SOURCE)?;
     let status = Command::new("gcc")
-        .args(["-O2", "-o"])
+        .args(["-std=gnu23", "-O2", "-o"])
         .args([&program, &source])
         .status()
         .context("delayed links need gcc")?;
