@@ -117,7 +117,7 @@ macro_rules! apis {
         /// crate.
         #[cfg(test)]
         pub(crate) fn for_every_message(visitor: &mut impl tests::Visitor) {
-            use tests::theirs;
+            use kafka_protocol::messages as theirs;
             $(
                 visitor.visit::<$module::$request, theirs::$request>(stringify!($request));
                 visitor.visit::<$module::$response, theirs::$response>(stringify!($response));

@@ -21,19 +21,6 @@ pub(crate) trait Theirs:
 
 impl<T: TheirMessage + HeaderVersion + Encodable + Decodable + std::fmt::Debug> Theirs for T {}
 
-/// The messages of the `kafka_protocol` crate. That crate lacks the streams APIs, so the share
-/// group types are re-exported under their names to make the tests compile. These types are never
-/// compared, because [`ONLY_HERE`] lists every version of the streams APIs.
-pub(crate) mod theirs {
-    pub(crate) use kafka_protocol::messages::*;
-    pub(crate) use kafka_protocol::messages::{
-        ShareGroupDescribeRequest as StreamsGroupDescribeRequest,
-        ShareGroupDescribeResponse as StreamsGroupDescribeResponse,
-        ShareGroupHeartbeatRequest as StreamsGroupHeartbeatRequest,
-        ShareGroupHeartbeatResponse as StreamsGroupHeartbeatResponse,
-    };
-}
-
 /// A check that runs over every message.
 pub(crate) trait Visitor {
     fn visit<M: Message + Sample, T: Theirs>(&mut self, name: &str);
@@ -106,8 +93,7 @@ fn normalised(debug: &str) -> String {
     // An absent nullable field is null in this crate and empty in `kafka_protocol`, so the
     // replacements below treat both alike. A separate comparison of the encoded bytes catches the
     // cases where the difference matters.
-    let out = out
-        .replace(", unknown_tagged_fields: {}", "")
+    out.replace(", unknown_tagged_fields: {}", "")
         // Only `kafka_protocol` has these fields, which belong to unstable API versions.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
         .replace(
@@ -126,29 +112,14 @@ fn normalised(debug: &str) -> String {
             "",
         )
         .replace(", purged_offset: 0, remaining_bytes: 0, copy_share: 0", "")
+        // Kafka 4.4 renamed this field of TxnOffsetCommit.
+        .replace("generation_id_or_member_epoch", "generation_id")
         // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
         .replace("unknown_tagged_fields: {} ", "")
         .replace("Some(\"\")", "None")
-        .replace("Some([])", "None");
-    NEWER_FIELDS
-        .iter()
-        .fold(out, |out, field| out.replace(field, ""))
+        .replace("Some([])", "None")
 }
-
-/// The defaults of the fields that were added by the versions in [`ONLY_HERE`].
-const NEWER_FIELDS: &[&str] = &[
-    ", ack_when_committed: true",
-    ", acquisition_lock_timeout_ms: 0",
-    ", cluster_id: None, node_id: -1",
-    ", error_message: None",
-    ", is_cordoned: false",
-    ", is_renew_ack: false",
-    ", lag: -1",
-    ", share_acquire_mode: 0",
-    ", topic_id: 00000000-0000-0000-0000-000000000000",
-    ", transaction_version: 0",
-];
 
 /// The messages with tagged fields of our own. `kafka_protocol` keeps those as unknown fields, so
 /// only the bytes can be compared.
@@ -175,29 +146,6 @@ fn redact_like(ours: &str, theirs: &str) -> String {
     theirs
 }
 
-/// The message versions that this crate supports but the `kafka_protocol` crate does not, so they
-/// cannot be compared here. `make parity` compares them with Kafka itself.
-const ONLY_HERE: &[(ApiKey, i16)] = &[
-    (ApiKey::ListOffsets, 11),
-    (ApiKey::OffsetCommit, 10),
-    (ApiKey::OffsetFetch, 10),
-    (ApiKey::WriteTxnMarkers, 2),
-    (ApiKey::ApiVersions, 5),
-    (ApiKey::TxnOffsetCommit, 6),
-    (ApiKey::DescribeLogDirs, 5),
-    (ApiKey::DeleteGroups, 3),
-    (ApiKey::ShareFetch, 2),
-    (ApiKey::ShareAcknowledge, 2),
-    (ApiKey::AddRaftVoter, 1),
-    (ApiKey::WriteShareGroupState, 1),
-    (ApiKey::ReadShareGroupStateSummary, 1),
-    (ApiKey::DescribeShareGroupOffsets, 1),
-    (ApiKey::StreamsGroupHeartbeat, 0),
-    (ApiKey::StreamsGroupHeartbeat, 1),
-    (ApiKey::StreamsGroupDescribe, 0),
-    (ApiKey::StreamsGroupDescribe, 1),
-];
-
 /// Checks that this crate and the `kafka_protocol` crate decode our encoding of a message to the
 /// same fields, and encode it to the same bytes.
 struct SameAsTheirs(Random);
@@ -207,16 +155,12 @@ impl Visitor for SameAsTheirs {
         for version in M::API.versions() {
             let theirs = T::VERSIONS;
             let is_theirs = (theirs.min..=theirs.max).contains(&version);
-            let is_only_here = ONLY_HERE.contains(&(M::API, version));
-            assert!(is_theirs || is_only_here, "{name} {version} has no oracle");
+            assert!(is_theirs, "{name} {version} has no oracle");
             let ours = M::sample(version, &mut self.0);
             let bytes = encode(version, &ours);
             assert!(ours.size_hint() > 0);
             let back: M = decode_body(version, bytes.clone()).expect("what was written is read");
             assert_eq!(back, ours, "{name} {version}");
-            if is_only_here {
-                continue;
-            }
 
             let mut input = bytes.clone();
             let theirs = T::decode(&mut input, version)
@@ -461,9 +405,6 @@ fn the_table_has_the_keys_and_forms_of_another_implementation() {
     for &api in ApiKey::ALL {
         assert!(api.advertised().contains(api.versions().start()));
         assert_eq!(api.advertised().end(), api.versions().end());
-        if ONLY_HERE.contains(&(api, *api.versions().start())) {
-            continue;
-        }
         let theirs = kafka_protocol::messages::ApiKey::try_from(api.key()).expect("a known key");
         assert_eq!(format!("{theirs:?}"), api.name());
         for version in api.versions() {
