@@ -25,7 +25,7 @@ declare namespace Api {
     resource_type: string
   }
   type AclDecision = {
-    acl?: null | Acl
+    acl?: Acl | null
     allowed: boolean
     enforced: boolean
     groups?: Array<string>
@@ -94,18 +94,18 @@ declare namespace Api {
     chunk_bytes: number
     health: Health
     interval_ms: number
-    last_verified?: null | ArchiveVerified
+    last_verified?: ArchiveVerified | null
     newest_point?: string | null
     newest_point_age_ms?: number | null
     prefix?: string | null
     ready: boolean
     refilling_partitions?: number
     retention_ms: number
-    size?: null | ArchiveSize
+    size?: ArchiveSize | null
     sources: Array<ArchiveSource>
     tiered_partitions: number
     url?: string | null
-    verification?: null | ArchiveJob
+    verification?: ArchiveJob | null
   }
   type ArchiveVerified = {
     at_ms: number
@@ -249,10 +249,10 @@ declare namespace Api {
     connections: number
     omitted_addresses?: number
     principal: string
-    usage?: null | ClientUsage
+    usage?: ClientUsage | null
   }
   type ClientUsage = {
-    last_error?: null | ClientError
+    last_error?: ClientError | null
     per_minute: ClientCounts
     refusals?: Array<ClientRefusal>
     total: ClientCounts
@@ -274,7 +274,7 @@ declare namespace Api {
   type ConfigReport = {
     items: Array<ConfigEntry>
     next_page_token?: string | null
-    retention?: null | RetentionPreview
+    retention?: RetentionPreview | null
   }
   type ConfigSource = "topic" | "group" | "broker" | "cluster_default" | "broker_file" | "controller_file" | "default"
   type ConfirmRack = {
@@ -289,7 +289,7 @@ declare namespace Api {
     principal: string
     since_ms: number
     software?: string | null
-    usage?: null | ClientUsage
+    usage?: ClientUsage | null
   }
   type ConnectedClients = {
     items: Array<ConnectedClient>
@@ -314,8 +314,8 @@ declare namespace Api {
     topics: Array<string>
   }
   type CreateSession = {
-    password?: null | Password
-    token?: null | Password
+    password?: Password | null
+    token?: Password | null
     username?: string | null
   }
   type CreateTopic = {
@@ -353,7 +353,7 @@ declare namespace Api {
     error?: string | null
     leader?: number | null
     leader_epoch?: number | null
-    loss?: null | Loss
+    loss?: Loss | null
     message?: string | null
     partition: number
     topic: string
@@ -383,7 +383,7 @@ declare namespace Api {
     unreachable_brokers: Array<number>
   }
   type Event = {
-    actor?: null | Actor
+    actor?: Actor | null
     at_ms: number
     broker?: number | null
     cause: string
@@ -426,7 +426,7 @@ declare namespace Api {
     leader?: number | null
     leader_epoch: number
     partition: number
-    pause?: null | WritePause
+    pause?: WritePause | null
     topic: string
     unclean: boolean
   }
@@ -469,7 +469,7 @@ declare namespace Api {
     name: string
     protocol_type: string
     rebalances: number
-    share?: null | ShareSummary
+    share?: ShareSummary | null
     state: string
     stuck?: string | null
     type?: string | null
@@ -519,7 +519,7 @@ declare namespace Api {
     offset_lag?: number | null
     partition: number
     past_end?: boolean
-    share?: null | ShareProgress
+    share?: ShareProgress | null
     topic: string
     unsubscribed?: boolean
   }
@@ -583,7 +583,7 @@ declare namespace Api {
     openapi: string
     page: string
     resources: Array<string>
-    single_sign_on?: null | SingleSignOn
+    single_sign_on?: SingleSignOn | null
     version: string
   }
   type KafkaError = {
@@ -878,7 +878,7 @@ declare namespace Api {
     detail: string
     errors?: Array<FieldError>
     instance: string
-    kafka_error?: null | KafkaError
+    kafka_error?: KafkaError | null
     leader?: number | null
     request_id?: string
     retriable: boolean
@@ -889,15 +889,15 @@ declare namespace Api {
   }
   type ProduceHeader = {
     name: string
-    value?: null | RecordBytes
+    value?: RecordBytes | null
   }
   type ProduceRecord = {
     dry_run?: boolean
     headers?: Array<ProduceHeader>
-    key?: null | RecordBytes
+    key?: RecordBytes | null
     partition?: number | null
-    source?: null | RecordSource
-    value?: null | RecordBytes
+    source?: RecordSource | null
+    value?: RecordBytes | null
   }
   type Quorum = {
     changing?: boolean
@@ -1036,7 +1036,7 @@ declare namespace Api {
   type RecordData = {
     base64?: string | null
     decode_error?: string | null
-    decoded?: null | DecodedData
+    decoded?: DecodedData | null
     formatted?: string | null
     hex?: string | null
     size: number
@@ -1052,7 +1052,7 @@ declare namespace Api {
   type RecordHeader = {
     name: string
     name_base64?: string | null
-    value?: null | RecordData
+    value?: RecordData | null
   }
   type RecordProduced = {
     dry_run: boolean
@@ -1288,7 +1288,7 @@ declare namespace Api {
     delivery_error?: string | null
     discarded?: number
     expired_locks?: number
-    full_window?: null | FullWindow
+    full_window?: FullWindow | null
     in_flight?: number | null
     pending_dead_letters: number
     retention_left_ms?: number | null
@@ -1362,14 +1362,14 @@ declare namespace Api {
     header_count: number
     headers: Array<RecordHeader>
     hidden?: boolean
-    key?: null | RecordData
+    key?: RecordData | null
     leader_epoch: number
     offset: number
     partition: number
     producer_id?: number | null
     timestamp: number
-    transaction?: null | RecordTransaction
-    value?: null | RecordData
+    transaction?: RecordTransaction | null
+    value?: RecordData | null
   }
   type TopicRecords = {
     items: Array<TopicRecord>
