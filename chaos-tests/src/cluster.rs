@@ -209,14 +209,12 @@ impl LocalCluster {
         }
         let me = std::env::current_exe().context("where is this program?")?;
         let folder = me.parent().context("a program lies in a folder")?;
-        Ok(if folder.ends_with("deps") {
-            folder
-                .parent()
-                .context("cargo's deps folder lies in another")?
-                .to_owned()
-        } else {
-            folder.to_owned()
-        })
+        // Cargo puts a test into `build/PACKAGE/HASH/out` below the directory of the programs.
+        let programs = match folder.ancestors().nth(3) {
+            Some(build) if folder.ends_with("out") && build.ends_with("build") => build.parent(),
+            _ => None,
+        };
+        Ok(programs.unwrap_or(folder).to_owned())
     }
 
     /// Starts all six and waits until the cluster is healthy. `set` is a list of `key=value`.

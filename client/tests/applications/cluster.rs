@@ -11,7 +11,8 @@ use crate::support::{Brokers, TIMEOUT};
 /// Returns the directory in which cargo puts programs and examples.
 pub fn built() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(2).unwrap().to_owned()
+    // A test is in `build/PACKAGE/HASH/out` below that directory.
+    test.ancestors().nth(5).unwrap().to_owned()
 }
 
 pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
