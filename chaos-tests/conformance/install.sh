@@ -58,7 +58,9 @@ for client in "$@"; do
             venv older-python python/older.txt "$work/older-interpreter/bin/python3" ;;
         java) jars jars pom.xml; jars logging-jars logging.xml ;;
         tools | security-tools | share-tools | java-examples) jars jars pom.xml ;;
-        older-java) jars older-jars older.xml ;;
+        older-java) "$here/install.sh" older-jdk || exit 1; jars older-jars older.xml ;;
+        # Before 3.9.1, Kafka's SASL logins call Subject.getSubject, which fails on Java 24 and later.
+        older-jdk) conda_packages older-jdk java/older-jdk.txt "the older Kafka releases" ;;
         admin-api) venv admin admin/requirements.txt ;;
         single-sign-on)
             "$here/install.sh" librdkafka java || exit 1

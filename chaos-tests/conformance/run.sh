@@ -125,7 +125,7 @@ for story in $clients; do
     case ${client#older-} in
         librdkafka) (cd "$here/python" && "$work/${older}python/bin/python" -B librdkafka.py) ;;
         kafka-python) (cd "$here/python" && "$work/${older}python/bin/python" -B kafka_python.py) ;;
-        java) java -cp "$work/${older}jars/*" "$here/java/Conformance.java" ;;
+        java) "${older:+$work/older-jdk/bin/}java" -cp "$work/${older}jars/*" "$here/java/Conformance.java" ;;
         tools) "$here/tools/tools.sh" ;;
         java-examples) PROXY_PORT=$((PORT_BASE + 85)) "$here/tools/examples.sh" ;;
         franz-go) "$work/${older}franz-go" ;;

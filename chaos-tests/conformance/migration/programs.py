@@ -18,15 +18,19 @@ def install(name: str) -> None:
     subprocess.run([script, name], env=os.environ | {"CONFORMANCE_DIR": str(WORK)}, check=True)
 
 
-def java(jars: str) -> list[str]:
+def java(jars: str, needs_older_jdk: bool = False) -> list[str]:
     """The command that runs a class of `jars`, which are fetched on first use."""
     install(jars)
+    program = "java"
+    if needs_older_jdk:
+        install("older-jdk")
+        program = str(WORK / "older-jdk/bin/java")
     folder = WORK / f"{jars}-jars"
     # SLF4J takes the first binding on the class path, and some releases bring another.
     [logger] = folder.glob("slf4j-simple-*")
     # The processes live too briefly to repay Java's optimising compiler.
     options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms128m", "-Xmx768m"]
-    return ["java", *options, "-cp", f"{logger}:{folder}/*"]
+    return [program, *options, "-cp", f"{logger}:{folder}/*"]
 
 
 class Server:

@@ -76,7 +76,7 @@ class Release:
         self.version, self.directory, self.port = version, directory, port
         self.bootstrap, self.secured, self.quorum = (f"127.0.0.1:{port + n}" for n in range(3))
         self.has_zookeeper, self.is_secured = version < "3", version >= "2.8"
-        self.java = java(f"kafka-{version}")
+        self.java = java(f"kafka-{version}", needs_older_jdk=version < "3.9")
         self.file = directory / "server.properties"
         self.broker = Server(
             [*self.java, "kafka.Kafka", self.file],
