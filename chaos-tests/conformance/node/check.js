@@ -7,7 +7,8 @@ let failed = 0
 // The login under test, which the environment gives in librdkafka's names.
 const properties = JSON.parse(process.env.CLIENT_SECURITY || 'null')
 const login = properties && {
-  tls: { ca: [readFileSync(properties['ssl.ca.location'])] },
+  // kafkajs 1 would send a broker's IP address as the server name, which Node.js refuses.
+  tls: { ca: [readFileSync(properties['ssl.ca.location'])], servername: undefined },
   mechanism: properties['sasl.mechanism'],
   credentials: { username: properties['sasl.username'], password: properties['sasl.password'] },
 }
