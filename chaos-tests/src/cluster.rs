@@ -209,7 +209,7 @@ impl LocalCluster {
         }
         let me = std::env::current_exe().context("where is this program?")?;
         let folder = me.parent().context("a program lies in a folder")?;
-        // Cargo puts a test into `build/PACKAGE/HASH/out` below the directory of the programs.
+        // Programs are in `target/PROFILE`, and tests in `target/PROFILE/build/PACKAGE/HASH/out`.
         let programs = match folder.ancestors().nth(3) {
             Some(build) if folder.ends_with("out") && build.ends_with("build") => build.parent(),
             _ => None,

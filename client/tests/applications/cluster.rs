@@ -11,7 +11,7 @@ use crate::support::{Brokers, TIMEOUT};
 /// Returns the directory in which cargo puts programs and examples.
 pub fn built() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    // A test is in `build/PACKAGE/HASH/out` below that directory.
+    // A test executable is `target/PROFILE/build/PACKAGE/HASH/out/NAME`.
     test.ancestors().nth(5).unwrap().to_owned()
 }
 

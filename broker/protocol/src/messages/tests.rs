@@ -112,7 +112,7 @@ fn normalised(debug: &str) -> String {
             "",
         )
         .replace(", purged_offset: 0, remaining_bytes: 0, copy_share: 0", "")
-        // Kafka 4.4 renamed this field of TxnOffsetCommit.
+        // `kafka_protocol` uses Kafka 4.4's longer name for TxnOffsetCommit's `generation_id`.
         .replace("generation_id_or_member_epoch", "generation_id")
         // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
