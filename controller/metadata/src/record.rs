@@ -58,6 +58,14 @@ pub struct RecordBatch {
     pub records: Vec<MetadataRecord>,
 }
 
+/// Leaves out the records, which can hold credentials.
+impl fmt::Display for RecordBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (count, epoch) = (self.records.len(), self.controller_epoch);
+        write!(f, "{count} records of controller epoch {epoch}")
+    }
+}
+
 #[derive(Deserialize)]
 struct StoredBatch {
     controller_epoch: ControllerEpoch,

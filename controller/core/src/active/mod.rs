@@ -298,9 +298,8 @@ impl Active {
         true
     }
 
-    /// Awaits `future` until it times out or this controller stops leading in `term`. This is
-    /// needed because openraft never completes a proposal whose entry was replaced by the next
-    /// leader's snapshot.
+    /// Awaits `future` until it times out or this controller stops leading in `term`. openraft
+    /// completes a deposed leader's proposal only once the next leader's entries arrive.
     async fn while_leading<R>(&self, term: Term, future: impl Future<Output = R>) -> Option<R> {
         let mut changes = self.inner.quorum.changes();
         let timeout = ACTIVATION_REQUESTS * self.inner.quorum.config().request_timeout();

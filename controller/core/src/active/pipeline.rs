@@ -63,7 +63,7 @@ impl Active {
                     break;
                 };
                 let is_last = parts.is_empty();
-                match self.inner.quorum.submit(batch).await {
+                match self.inner.quorum.submit(term, batch).await {
                     Ok(proposal) => {
                         in_flight.push_back(async move { (proposal.applied().await, is_last) });
                     }

@@ -1,5 +1,5 @@
-//! Starts elections when the leader is silent. Replaces openraft's election timer, which has no
-//! pre-vote.
+//! Starts elections when the leader is silent. Replaces openraft's election timer and pre-vote,
+//! which know neither the renewals in `lease` nor the rules in `restart`.
 //!
 //! Invariant: every election is preceded by a pre-vote, so a partitioned member rejoins in its old
 //! term and does not disrupt the leader.
@@ -12,14 +12,15 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kuorum_protocol::DirectoryId;
 use kuorum_transport::Clock;
-use openraft::ServerState;
+use openraft::type_config::TypeConfigExt;
+use openraft::{Instant, ServerState};
 use parking_lot::Mutex;
 
 use super::lease::Lease;
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
 use super::restart::Requirement;
-use super::types::{ControllerId, LogId, Raft, Vote, Voter};
+use super::types::{ControllerId, LogId, Raft, TypeConfig, Vote, Voter};
 use super::{LogInfo, QuorumConfig};
 
 /// The election timer and pre-vote logic of one member.
@@ -99,11 +100,14 @@ impl Campaign {
     /// Reads openraft's state after all queued messages are processed. Returns `None` if openraft
     /// has stopped.
     async fn read_state(&self) -> Option<MemberState> {
-        let (me, now) = (self.id, self.clock.instant(self.clock.now().monotonic));
+        let (me, now) = (self.id, TypeConfig::now());
         let log = Arc::clone(&self.log);
         let read = self.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective();
-            let voters = membership.get_joint_config().clone();
+            let sets = membership.get_joint_config().iter();
+            let voters: Vec<_> = sets
+                .map(|set| Vec::from_iter(set.iter().copied()))
+                .collect();
             let others = membership.nodes().filter(|(id, _)| **id != me);
             let others = others.filter(|(id, _)| voters.iter().any(|set| set.contains(id)));
             let heard = state.vote_last_modified();
@@ -191,7 +195,7 @@ impl Campaign {
             tracing::info!("no contact with a leader: starting an election");
             // Ignore an error. It means that openraft has stopped, which the task that monitors
             // openraft reports.
-            let _ = self.raft.trigger().elect().await;
+            let _ = self.raft.trigger().elect(false).await;
         }
     }
 

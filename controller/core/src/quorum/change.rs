@@ -15,7 +15,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_rules::features;
 
 use super::network::{ControllerInfo, Identity};
-use super::types::{ControllerId, Voter};
+use super::types::{ControllerId, Membership, Voter};
 
 /// Why a change of the voters was refused or did not finish.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,11 +61,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub fn new(
-        offset: Option<u64>,
-        membership: &openraft::Membership<ControllerId, Voter>,
-        applied_end: i64,
-    ) -> Self {
+    pub fn new(offset: Option<u64>, membership: &Membership, applied_end: i64) -> Self {
         let offset = offset.map_or(-1, |offset| offset as i64);
         Self {
             voters: membership.get_joint_config().clone(),

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::rpc::presence::NodeReport;
 use kuorum_process::logging;
 use kuorum_protocol::Monotonic;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
 use super::links::CHECK_INTERVAL;
@@ -114,7 +115,7 @@ impl Quorum {
         if sent.since(acked) < late || !self.may_renew(sent) {
             return;
         }
-        let vote = inner.raft.metrics().borrow().vote;
+        let vote = inner.raft.metrics().borrow_watched().vote;
         let (voters, others) = self.electorate();
         let requests = others.into_iter().map(|(id, voter)| async move {
             let renewed = inner.network.call(id, &voter, PATH_LEASE, &vote).await;
@@ -243,7 +244,13 @@ impl Quorum {
 
     /// Returns the sets of voters, and the voters other than this member.
     fn electorate(&self) -> (Vec<Vec<ControllerId>>, Vec<(ControllerId, Voter)>) {
-        let stored = self.inner.raft.metrics().borrow().membership_config.clone();
+        let stored = self
+            .inner
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let (membership, me) = (stored.membership(), self.inner.identity.controller_id);
         let sets = membership.get_joint_config().iter();
         let others = membership.voter_ids().filter(|id| *id != me);

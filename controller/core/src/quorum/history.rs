@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::{DirectoryId, Timestamp};
 use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 
 use super::Quorum;
@@ -99,7 +100,7 @@ impl Quorum {
     pub fn history(&self, until: u64) -> History {
         let (applied, vote) = {
             let metrics = self.inner.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             (metrics.last_applied, metrics.vote)
         };
         let (log, has_leader) = (&self.inner.log, self.leader().is_some());
@@ -224,15 +225,13 @@ impl Quorum {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     /// Builds a `History` from each entry's term and time. The first `applied` entries are known to
     /// be committed.
     fn log(entries: &[(u64, i64)], applied: usize, is_applied_final: bool) -> History {
         let entries = entries.iter().zip(0..).map(|((term, time), index)| {
-            let id = LogId::new(CommittedLeaderId::new(*term, 1), index);
+            let id = crate::quorum::tests::id(*term, index);
             (id, Timestamp(*time).known())
         });
         let entries: Vec<_> = entries.collect();

@@ -1,9 +1,8 @@
 //! On-disk storage for the Raft log and vote.
 //!
 //! Invariant: a Raft index is an offset in a `storage::Log`, with one record batch per entry. All
-//! writes go through one thread (one task in simulations) in call order, and a flush callback or
-//! completed call means the data is fsynced. An I/O error is reported once and terminates the
-//! process.
+//! writes go through one thread (one task in simulations) in call order, and a completed call means
+//! the data is fsynced. An I/O error is reported once and terminates the process.
 
 mod scrub;
 
@@ -23,7 +22,7 @@ use kuorum_protocol::record::{
 use kuorum_protocol::{Monotonic, Offset, Timestamp};
 use kuorum_storage::{CheckpointedState, Dir, Log, LogConfig};
 use kuorum_transport::Clock;
-use openraft::storage::{LogFlushed, RaftLogStorage};
+use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -33,7 +32,7 @@ use tokio::sync::oneshot;
 use super::file::{DAMAGE, DURABLE, PURGED, VOTE};
 use super::restart::vote_to_resume;
 use super::state_machine::Covered;
-use super::types::{ControllerId, Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
+use super::types::{ControllerId, Entry, LogId, Payload, TypeConfig, Vote};
 use super::write_times::WriteTimes;
 use super::{CORE, Threads};
 
@@ -56,6 +55,7 @@ const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum with this directory";
 const NO_SNAPSHOT: &str = "no snapshot covers the entries to be removed";
 const WRITER: &str = "writer of the metadata log";
+const CANNOT_APPEND: &str = "cannot write the metadata log";
 const CANNOT_MARK: &str = "cannot checkpoint the durable end of the metadata log";
 /// The size at which the log rolls to a new segment.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
@@ -76,10 +76,9 @@ pub fn has_state<D: Dir>(dir: &D) -> io::Result<bool> {
 
 /// A Raft entry as it is stored in the value of a log record.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
 struct Stored {
     log_id: LogId,
-    payload: openraft::EntryPayload<TypeConfig>,
+    payload: Payload,
 }
 
 /// openraft's storage for the Raft log and vote. Clones share the same underlying log.
@@ -145,11 +144,7 @@ struct State<D: Dir> {
 
 /// A write for the log writer, which runs jobs in the order in which they were queued.
 enum Job {
-    Append {
-        batches: Vec<(Entry, Vec<u8>)>,
-        written: oneshot::Sender<io::Result<()>>,
-        flushed: LogFlushed<TypeConfig>,
-    },
+    Append(Vec<(Entry, Vec<u8>)>, oneshot::Sender<io::Result<()>>),
     SaveVote(Vote, oneshot::Sender<io::Result<()>>),
     /// Removes the entries from this index on.
     Truncate(u64, oneshot::Sender<io::Result<()>>),
@@ -363,8 +358,8 @@ impl<D: Dir> LogStore<D> {
         &self.shared.dir
     }
 
-    /// Fails unless the snapshot covers every purged entry. openraft would skip the gap, and pass
-    /// the resulting metadata on to brokers and other controllers.
+    /// Fails unless the snapshot covers every purged entry. The metadata would otherwise lack the
+    /// entries in the gap.
     pub(super) fn check_snapshot(&self) -> io::Result<()> {
         if self.shared.state.lock().purged > *self.covered.borrow() {
             let gap = "the snapshot is missing, or older than the start of the metadata log";
@@ -487,21 +482,18 @@ impl<D: Dir> Writer<D> {
             let started = self.timer.now().monotonic;
             let is_write = job.as_ref().is_some_and(Job::is_write);
             let syncs = match job {
-                None | Some(Job::Append { .. }) => 0,
+                None | Some(Job::Append(..)) => 0,
                 Some(Job::Probe(_)) => 1,
                 // Every other job replaces a file, which takes two syncs.
                 Some(_) => 2,
             };
             self.pass_time(disk, syncs).await;
             match job {
-                Some(Job::Append {
-                    batches,
-                    written,
-                    flushed,
-                }) => {
-                    let result = write_and_notify(&shared.state, batches, written);
+                Some(Job::Append(batches, done)) => {
+                    let written = write_batches(&shared.state, batches);
                     self.pass_time(disk, 1).await;
-                    flush_and_notify(&shared.state, result, flushed, &self.supervisor);
+                    let result = written.and_then(|()| flush(&shared.state));
+                    complete(result, done, CANNOT_APPEND, &self.supervisor);
                 }
                 Some(job) => run(&self.dir, &shared.state, job, &self.supervisor),
                 None => {}
@@ -551,13 +543,9 @@ impl<D: Dir> Writer<D> {
 
 fn run<D: Dir>(dir: &D, state: &Mutex<State<D>>, job: Job, supervisor: &Supervisor) {
     match job {
-        Job::Append {
-            batches,
-            written,
-            flushed,
-        } => {
-            let result = write_and_notify(state, batches, written);
-            flush_and_notify(state, result, flushed, supervisor);
+        Job::Append(batches, done) => {
+            let result = write_batches(state, batches).and_then(|()| flush(state));
+            complete(result, done, CANNOT_APPEND, supervisor);
         }
         Job::SaveVote(vote, done) => {
             let result = VOTE.write_json(dir, &vote);
@@ -598,41 +586,6 @@ fn complete(
         supervisor.report(format!("{what}: {error}"));
     }
     let _ = done.send(result);
-}
-
-fn write_and_notify<D: Dir>(
-    state: &Mutex<State<D>>,
-    batches: Vec<(Entry, Vec<u8>)>,
-    written: oneshot::Sender<io::Result<()>>,
-) -> io::Result<()> {
-    let result = write_batches(state, batches);
-    let told = match &result {
-        Ok(()) => Ok(()),
-        Err(error) => Err(copy_of(error)),
-    };
-    // Ignore a send error: it means that openraft's core task has stopped and no longer needs the
-    // result.
-    let _ = written.send(told);
-    result
-}
-
-fn flush_and_notify<D: Dir>(
-    state: &Mutex<State<D>>,
-    written: io::Result<()>,
-    flushed: LogFlushed<TypeConfig>,
-    supervisor: &Supervisor,
-) {
-    let result = written.and_then(|()| flush(state));
-    if let Err(error) = &result {
-        supervisor.report(format!("cannot write the metadata log: {error}"));
-    }
-    flushed.log_io_completed(result);
-}
-
-/// Copies an `io::Error`, which is not `Clone`, so that the same error can be reported in more than
-/// one place.
-fn copy_of(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), error.to_string())
 }
 
 fn write_batches<D: Dir>(
@@ -873,7 +826,7 @@ impl<D: Dir> RaftLogReader<TypeConfig> for LogStore<D> {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(&index) => index,
             Bound::Excluded(&index) => index + 1,
@@ -902,21 +855,19 @@ impl<D: Dir> RaftLogReader<TypeConfig> for LogStore<D> {
         Ok(entries)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        Ok(self
-            .entries(start, end, READ_BUDGET)
-            .map_err(|e| StorageIOError::read_logs(&e))?)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.entries(start, end, READ_BUDGET)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.shared.state.lock().vote)
     }
 }
 
 impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let state = self.shared.state.lock();
         Ok(LogState {
             last_purged_log_id: state.purged,
@@ -928,21 +879,12 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        let result = self.submit(|done| Job::SaveVote(vote, done)).await;
-        Ok(result.map_err(|e| StorageIOError::write_vote(&e))?)
+        self.submit(|done| Job::SaveVote(vote, done)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.shared.state.lock().vote)
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -955,31 +897,26 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
             .into_iter()
             .map(|entry| encode(&entry, now).map(|bytes| (entry, bytes)))
             .collect();
-        let batches = batches.map_err(|e| StorageIOError::write_logs(&e))?;
-        let result = self
-            .submit(|written| Job::Append {
-                batches,
-                written,
-                flushed: callback,
-            })
-            .await;
-        Ok(result.map_err(|e| StorageIOError::write_logs(&e))?)
+        let batches = batches?;
+        // Wait for the sync, although openraft does not require that. It would otherwise apply
+        // entries that the other members have committed, and a hung disk would go unnoticed.
+        self.submit(|done| Job::Append(batches, done)).await?;
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let result = self.submit(|done| Job::Truncate(log_id.index, done)).await;
-        Ok(result.map_err(|e| StorageIOError::write_logs(&e))?)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.map_or(0, |id| id.index + 1);
+        self.submit(|done| Job::Truncate(from, done)).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // openraft requests the purge while the covering snapshot is still being written. Wait
-        // until the snapshot is on disk. If the entries were purged first, a crash could leave
-        // these entries in neither the log nor a snapshot.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        // Wait until the covering snapshot is on disk. If the entries were purged first, a crash
+        // could leave them in neither the log nor a snapshot.
         let covers = |last: &Option<LogId>| last.is_some_and(|last| last.index >= log_id.index);
         let covered = self.covered.wait_for(covers).await.map(drop);
-        covered.map_err(|_| StorageIOError::write_logs(&io::Error::other(NO_SNAPSHOT)))?;
-        let result = self.submit(|done| Job::Purge(log_id, done)).await;
-        Ok(result.map_err(|e| StorageIOError::write_logs(&e))?)
+        covered.map_err(|_| io::Error::other(NO_SNAPSHOT))?;
+        self.submit(|done| Job::Purge(log_id, done)).await
     }
 }
 
@@ -991,9 +928,7 @@ mod tests {
     fn the_tail_keeps_a_limited_number_of_small_entries() {
         let (mut tail, end) = (Tail::default(), TAIL_ENTRIES as u64 + 5);
         for index in 0..end {
-            let mut entry = Entry::default();
-            entry.log_id.index = index;
-            tail.push(entry, 1);
+            tail.push(crate::quorum::tests::blank(1, index), 1);
         }
         assert!(tail.read(4, end, usize::MAX).is_none());
         assert_eq!(tail.read(5, end, usize::MAX).unwrap().len(), TAIL_ENTRIES);

@@ -11,10 +11,14 @@ use kuorum_metadata::Refusal;
 use kuorum_metadata::rpc::VoterChange;
 use kuorum_protocol::Monotonic;
 use kuorum_protocol::error_code::ErrorCode;
-use openraft::ChangeMembers;
+use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
+use openraft::raft::ClientWriteResponse;
+use openraft::{ChangeMembers, Precondition};
 
 use super::change::{ChangeError, Facts, Members, Step, address_to_check};
-use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
+use super::proposals::is_lease_expired;
+use super::types::{Membership, Payload, TypeConfig};
+use super::{ControllerId, ControllerInfo, Probe, ProposeError, Quorum, Term};
 
 /// The timeout for fetching another controller's identity during a change of the quorum's voters.
 /// It is short, because a broker may have forwarded the request to change the voters and be waiting
@@ -26,6 +30,9 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(200);
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the leader checks the progress of an unfinished membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+type WriteResult =
+    Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 impl Quorum {
     /// Changes the quorum's voters, or in a dry run only validates the change. Returns the voters
@@ -197,26 +204,77 @@ impl Quorum {
 
     async fn commit(&self, step: Step) -> Result<(), Refusal> {
         tracing::info!(?step, "changing the quorum's members");
-        let change = match step {
-            Step::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
-            Step::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
-            Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
-            Step::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
-            Step::SetAddress(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
-            Step::LeaveJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
-        };
-        // Do not keep a removed voter as a learner, because it would then be promoted to voter
-        // again.
-        let committed = Box::pin(self.inner.raft.change_membership(change, false));
-        let why = match tokio::time::timeout(STEP_TIMEOUT, committed).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(_)) => "the active controller changed",
-            Err(_) => "a majority has not answered",
+        let why = match tokio::time::timeout(STEP_TIMEOUT, Box::pin(self.carry_out(step))).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(ProposeError::NotLeader { .. } | ProposeError::Stopped)) => {
+                "the active controller changed"
+            }
+            Ok(Err(ProposeError::NoQuorum)) | Err(_) => "a majority has not answered",
         };
         let message = format!(
             "the change of the voters is not confirmed, because {why}. It may still take effect: \
              see `kuorum quorum status`"
         );
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+    }
+
+    /// Commits the entry of `step`. If that is a joint configuration, also ends it.
+    async fn carry_out(&self, mut step: Step) -> Result<(), ProposeError> {
+        loop {
+            // openraft takes a change only from a leader that has a lease and a committed entry.
+            self.read_barrier().await?;
+            let written = match self.append_step(step.clone()).await {
+                Ok(written) => written,
+                Err(RaftError::APIError(error)) if is_lease_expired(&error) => continue,
+                Err(RaftError::APIError(error)) => return Err(error.into()),
+                Err(RaftError::Fatal(_)) => return Err(ProposeError::Stopped),
+            };
+            let sets = written
+                .membership
+                .as_ref()
+                .map(Membership::get_joint_config);
+            match sets.map(Vec::as_slice) {
+                Some([_, new]) => step = Step::LeaveJoint(new.clone()),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    async fn append_step(&self, step: Step) -> WriteResult {
+        let change = match step {
+            Step::Promote(id) | Step::RemoveVoter(id) => {
+                return self.enter_joint(id, step == Step::Promote(id)).await;
+            }
+            Step::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
+            Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
+            Step::SetAddress(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
+            Step::LeaveJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
+        };
+        // Do not keep a removed voter as a learner, because it would then be promoted to voter
+        // again.
+        self.inner.raft.change_membership(change, false).await
+    }
+
+    /// Commits the joint configuration of the present voters and the same voters with or without
+    /// `id`. openraft would skip that entry for a change of one voter. But a removed member decides
+    /// from it which candidates it may still vote for (see `Campaign::log_to_compare`).
+    async fn enter_joint(&self, id: ControllerId, is_voter: bool) -> WriteResult {
+        let raft = &self.inner.raft;
+        let read = raft.with_raft_state(|state| state.membership_state.effective().clone());
+        let present = read.await?;
+        let old: BTreeSet<_> = present.voter_ids().collect();
+        let others = old.iter().copied().filter(|voter| *voter != id);
+        let new = others.chain(is_voter.then_some(id)).collect();
+        let nodes = present.nodes().map(|(id, node)| (*id, node.clone()));
+        let Ok(joint) = Membership::new(vec![old, new], BTreeMap::from_iter(nodes)) else {
+            // Only another leader can have removed the learner since the step was planned.
+            let deposed = ClientWriteError::ForwardToLeader(ForwardToLeader::empty());
+            return Err(RaftError::APIError(deposed));
+        };
+        let unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: *present.log_id(),
+        };
+        raft.append_membership(joint, Payload::Blank, [unchanged])
+            .await
     }
 }

@@ -8,19 +8,22 @@ mod campaign;
 mod change;
 mod contact;
 pub(crate) mod file;
+mod followers;
 mod founding;
+mod handlers;
 mod history;
 mod lease;
 mod links;
 mod log_store;
 mod members;
+mod messages;
 mod network;
 mod pre_vote;
+mod proposals;
 mod restart;
 pub mod restore;
-mod reverted;
 mod routes;
-mod runtime;
+mod snapshot_transfer;
 mod snapshot_trigger;
 mod state_machine;
 mod superseded;
@@ -37,51 +40,49 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kuorum_metadata::rpc::condition::DiskCondition;
-use kuorum_metadata::{MetadataImage, RecordBatch, features};
+use kuorum_metadata::{MetadataImage, features};
 use kuorum_process::Supervisor;
 use kuorum_protocol::Monotonic;
 use kuorum_storage::Dir;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
-use openraft::ServerState;
-use openraft::error::{ClientWriteError, Fatal, InstallSnapshotError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, ClientWriteResult, InstallSnapshotRequest,
-    InstallSnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::{Instant, ServerState};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::Semaphore;
 
 pub use change::ChangeError;
 pub use founding::Founding;
 pub use history::History;
 pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
+pub use messages::{
+    AppendResponse, ChunkError, ChunkPosition, RaftError, SnapshotChunk, SnapshotHeader,
+};
 pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
     PATH_DISK, PATH_HISTORY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
     PreVoteRequest, PreVoteResponse, controller_name,
 };
+pub use proposals::{Proposal, ProposeError};
 pub use routes::Configured;
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
+pub(crate) use types::Vote;
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
 pub use voters::Probe;
 pub use write_times::advice_for_slow_writes;
 
 use campaign::Campaign;
 use change::Members;
+use followers::CheckedNetwork;
 use history::Comparisons;
 use links::Links;
 use restart::Requirement;
-use reverted::CheckedNetwork;
-use types::{Entry, LogId, Metrics, Raft};
+use snapshot_transfer::Incoming;
+use types::{Entry, LogId, Metrics, MetricsReceiver, Raft};
 use write_times::WriteTimes;
-
-/// The message of a fatal error caused by a race in openraft 0.9. Its core stops with this error if
-/// it sends a snapshot through a replication task that has just exited after seeing a newer vote.
-/// The error does not indicate a storage problem.
-const RACE: &str = "replication channel closed";
 
 /// Names of openraft's tasks, used in failure reports.
 const CORE: &str = "core of the quorum (RaftCore)";
@@ -124,7 +125,7 @@ pub struct QuorumConfig {
     /// The maximum election timeout. A member also refuses to vote for others for this long after
     /// hearing from a leader.
     pub election_timeout_max: Duration,
-    /// How long sending and installing one piece of a snapshot may take.
+    /// How long sending and installing one chunk of a snapshot may take.
     pub install_snapshot_timeout: Duration,
     /// A snapshot is made when this many entries have been applied since the last one.
     pub snapshot_entries: u64,
@@ -162,47 +163,6 @@ impl Default for QuorumConfig {
             learner_timeout: Duration::from_secs(60),
             addresses: Vec::new(),
             rack: None,
-        }
-    }
-}
-
-/// Why a proposal failed or has an unknown outcome.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// This controller is not the leader. The proposal may still be committed if it was already
-    /// written.
-    #[error("this controller does not lead the quorum")]
-    NotLeader {
-        /// The current leader, if known.
-        leader: Option<ControllerId>,
-    },
-    /// A majority does not answer.
-    #[error("a majority of the controllers cannot be reached")]
-    NoQuorum,
-    /// The local quorum member has stopped.
-    #[error("the quorum has stopped on this controller")]
-    Stopped,
-}
-
-/// A pending proposal.
-#[derive(Debug)]
-pub struct Proposal(oneshot::Receiver<ClientWriteResult<TypeConfig>>);
-
-impl Proposal {
-    /// Waits until the entry has been applied here.
-    ///
-    /// # Errors
-    /// If leadership was lost first. The entry may still be committed.
-    pub async fn applied(self) -> Result<Outcome, ProposeError> {
-        match self.0.await {
-            Ok(Ok(response)) => Ok(response.data),
-            Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(ProposeError::NotLeader {
-                leader: forward.leader_id,
-            }),
-            Ok(Err(ClientWriteError::ChangeMembershipError(_))) => {
-                Err(ProposeError::NotLeader { leader: None })
-            }
-            Err(_) => Err(ProposeError::Stopped),
         }
     }
 }
@@ -295,6 +255,7 @@ struct Inner {
     /// A semaphore with one permit, so that only one membership change runs at a time.
     change_turn: Semaphore,
     followers: CheckedNetwork,
+    incoming_snapshot: Mutex<Incoming>,
     comparisons: Mutex<Comparisons>,
     /// When this process founded the quorum, if it did.
     founded_at: OnceLock<Monotonic>,
@@ -418,7 +379,8 @@ impl Quorum {
             identity.controller_id,
             Arc::new(raft_config(&identity, &config)?),
         );
-        let followers = CheckedNetwork::new(network.clone(), clock.clone());
+        let followers =
+            CheckedNetwork::new(network.clone(), clock.clone(), config.election_timeout_max);
         let (raft_network, raft_log) = (followers.clone(), log.clone());
         // Create the Raft node on Raft's dedicated runtime, if there is one, because openraft
         // spawns its tasks on the runtime in which it is created.
@@ -469,6 +431,7 @@ impl Quorum {
                 leader_heard: Mutex::new(None),
                 change_turn: Semaphore::new(1),
                 followers,
+                incoming_snapshot: Mutex::default(),
                 comparisons: Mutex::default(),
                 founded_at: OnceLock::new(),
                 founds_alone: AtomicBool::new(false),
@@ -563,54 +526,15 @@ impl Quorum {
         *self.inner.disk.lock() = Some(Box::new(disk));
     }
 
-    /// Proposes a batch; proposals are written in the order of these calls.
-    ///
-    /// # Errors
-    /// If the local member has stopped. Loss of leadership is reported through the [`Proposal`].
-    pub async fn submit(&self, batch: RecordBatch) -> Result<Proposal, ProposeError> {
-        let receiver = self
-            .inner
-            .raft
-            .client_write_ff(Arc::new(batch))
-            .await
-            .map_err(|_| ProposeError::Stopped)?;
-        Ok(Proposal(receiver))
-    }
-
-    /// Proposes a batch and waits until it has been applied here.
-    ///
-    /// # Errors
-    /// As [`Proposal::applied`].
-    pub async fn propose(&self, batch: RecordBatch) -> Result<Outcome, ProposeError> {
-        self.submit(batch).await?.applied().await
-    }
-
-    /// Confirms with a majority that this member still leads, then waits until everything committed
-    /// before this call has been applied here.
-    ///
-    /// # Errors
-    /// If this member no longer leads, or no majority responds.
-    pub async fn read_barrier(&self) -> Result<(), ProposeError> {
-        use openraft::error::CheckIsLeaderError::{ForwardToLeader, QuorumNotEnough};
-        match self.inner.raft.ensure_linearizable().await {
-            Ok(_) => Ok(()),
-            Err(RaftError::APIError(ForwardToLeader(forward))) => Err(ProposeError::NotLeader {
-                leader: forward.leader_id,
-            }),
-            Err(RaftError::APIError(QuorumNotEnough(_))) => Err(ProposeError::NoQuorum),
-            Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped),
-        }
-    }
-
     /// The term in which this member leads, if it does.
     pub fn leading(&self) -> Option<Term> {
-        leading(&self.inner.raft.metrics().borrow())
+        leading(&self.inner.raft.metrics().borrow_watched())
     }
 
     /// Returns the current leader, if known. A leader that has lost its majority returns `None`, and
     /// so does a follower that has been cut off or removed, whose metadata is becoming stale.
     pub fn leader(&self) -> Option<ControllerId> {
-        let leader = self.inner.raft.metrics().borrow().current_leader?;
+        let leader = self.inner.raft.metrics().borrow_watched().current_leader?;
         if leader == self.inner.identity.controller_id {
             return self.has_recent_majority().then_some(leader);
         }
@@ -640,7 +564,7 @@ impl Quorum {
     /// Returns the quorum member with this id, if any.
     pub fn voter(&self, id: ControllerId) -> Option<Voter> {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics
             .membership_config
             .membership()
@@ -651,7 +575,7 @@ impl Quorum {
     /// Whether this member knows who belongs to the quorum.
     pub fn is_initialised(&self) -> bool {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics
             .membership_config
             .membership()
@@ -664,7 +588,7 @@ impl Quorum {
     pub fn status(&self) -> Status {
         let leader = self.leader();
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let stored = &metrics.membership_config;
         let offset = stored.log_id().map(|id| id.index);
         let members = Members::new(
@@ -681,12 +605,12 @@ impl Quorum {
         Status {
             id: metrics.id,
             term: metrics.current_term,
-            vote: metrics.vote.leader_id.voted_for(),
+            vote: (metrics.vote.leader_id.term > 0).then_some(metrics.vote.leader_id.node_id),
             role: role(metrics.state),
             leader,
             log: self.inner.log.bounds(),
             applied_end: self.inner.published.applied_end(),
-            quorum_acked_ms_ago: metrics.millis_since_quorum_ack,
+            quorum_acked_ms_ago: since_quorum_ack(&metrics).map(|ago| ago.as_millis() as u64),
             voters,
             learners,
             is_changing: members.is_changing(),
@@ -694,77 +618,8 @@ impl Quorum {
         }
     }
 
-    /// Handles a peer's AppendEntries request and returns openraft's result unchanged.
-    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
-    pub async fn on_append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<ControllerId>, RaftError<ControllerId>> {
-        if !self.may_follow(request.vote.leader_id.node_id).await {
-            return Err(Fatal::Stopped.into());
-        }
-        self.heard_from_leader();
-        let (lease, leader) = (&self.inner.campaign.lease, request.vote);
-        let elections = lease.lock().elections();
-        let response = self.inner.raft.append_entries(request).await?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            lease
-                .lock()
-                .grant(leader, elections, self.inner.clock.now().monotonic);
-        }
-        Ok(response)
-    }
-
     fn heard_from_leader(&self) {
         *self.inner.leader_heard.lock() = Some(self.inner.clock.now().monotonic);
-    }
-
-    /// Handles a peer's RequestVote request.
-    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
-    pub async fn on_vote(
-        &self,
-        mut request: VoteRequest<ControllerId>,
-    ) -> Result<VoteResponse<ControllerId>, RaftError<ControllerId>> {
-        request.last_log_id = self
-            .inner
-            .campaign
-            .log_to_compare(request.last_log_id)
-            .await;
-        if let Err(leader) = self.inner.campaign.release_lease() {
-            return Ok(VoteResponse::new(
-                leader,
-                self.inner.log.last_log_id(),
-                false,
-            ));
-        }
-        if !self.inner.campaign.admits(request.last_log_id)
-            || self.differs_from(request.vote.leader_id.node_id)
-        {
-            let vote = self.inner.raft.metrics().borrow().vote;
-            return Ok(VoteResponse::new(vote, self.inner.log.last_log_id(), false));
-        }
-        self.inner.raft.vote(request).await
-    }
-
-    /// Handles a peer's pre-vote request. A leader with a live majority always rejects it.
-    pub async fn on_pre_vote(&self, request: PreVoteRequest) -> PreVoteResponse {
-        PreVoteResponse {
-            granted: !self.has_recent_majority() && self.inner.campaign.would_vote(&request).await,
-        }
-    }
-
-    /// Handles one chunk of a snapshot.
-    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
-    pub async fn on_snapshot(
-        &self,
-        request: InstallSnapshotRequest<TypeConfig>,
-    ) -> Result<InstallSnapshotResponse<ControllerId>, RaftError<ControllerId, InstallSnapshotError>>
-    {
-        if !self.may_follow(request.vote.leader_id.node_id).await {
-            return Err(Fatal::Stopped.into());
-        }
-        self.heard_from_leader();
-        self.inner.raft.install_snapshot(request).await
     }
 
     /// Stops this member. Flushed entries are kept.
@@ -792,12 +647,7 @@ impl Quorum {
                 None => {}
                 Some(Fatal::Stopped) => return,
                 Some(fatal) => {
-                    let fatal = fatal.to_string();
-                    let what = format!("the quorum has failed on this controller: {fatal}");
-                    match fatal.contains(RACE) {
-                        true => supervisor.report_transient(what),
-                        false => supervisor.report(what),
-                    }
+                    supervisor.report(format!("the quorum has failed on this controller: {fatal}"));
                     return;
                 }
             }
@@ -808,19 +658,20 @@ impl Quorum {
     }
 
     fn note_acknowledgement(&self, metrics: &Metrics) {
-        let acked = match (metrics.state, metrics.millis_since_quorum_ack) {
-            (ServerState::Leader, Some(ago)) => {
-                Some(self.inner.clock.now().monotonic - Duration::from_millis(ago))
-            }
-            _ => None,
-        };
-        *self.inner.quorum_acked.lock() = acked;
+        // Read the clock first, so that a pause in between makes the acknowledgement look older.
+        let now = self.inner.clock.now().monotonic;
+        *self.inner.quorum_acked.lock() = since_quorum_ack(metrics).map(|ago| now - ago);
     }
 }
 
 /// Signals when the state of the quorum may have changed.
-#[derive(Debug)]
-pub struct Changes(watch::Receiver<Metrics>);
+pub struct Changes(MetricsReceiver);
+
+impl fmt::Debug for Changes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Changes").finish_non_exhaustive()
+    }
+}
 
 impl Changes {
     /// The term in which this member leads, if it does.
@@ -839,6 +690,17 @@ fn leading(metrics: &Metrics) -> Option<Term> {
         .then_some(Term(metrics.current_term))
 }
 
+/// Returns the age of the latest request that a majority has acknowledged to this leader.
+fn since_quorum_ack(metrics: &Metrics) -> Option<Duration> {
+    if metrics.state != ServerState::Leader {
+        return None;
+    }
+    match metrics.membership_config.voter_ids().eq([metrics.id]) {
+        true => Some(Duration::ZERO),
+        false => metrics.last_quorum_acked.map(|sent| sent.elapsed()),
+    }
+}
+
 fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraft::Config> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     openraft::Config {
@@ -846,14 +708,14 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         heartbeat_interval: millis(config.heartbeat_interval),
         election_timeout_min: millis(config.election_timeout_min),
         election_timeout_max: millis(config.election_timeout_max),
-        // openraft's election timer has no pre-vote, so `campaign` replaces it.
+        // Only `campaign` starts elections.
         enable_elect: false,
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: openraft::StepDownPolicy::After(0),
+        // Otherwise the followers get an entry only after the syncs of all queued proposals.
+        broadcast_submitted_on_append: Some(true),
         install_snapshot_timeout: millis(config.install_snapshot_timeout),
-        // Send a snapshot only to a member that needs entries older than those that the log
-        // retains. Any other member catches up from the log.
-        replication_lag_threshold: config.snapshot_entries + config.kept_entries,
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
-        snapshot_max_chunk_size: 1024 * 1024,
         max_in_snapshot_log_to_keep: config.kept_entries,
         // Deleting old log entries blocks openraft's core task, so do it rarely, in batches. A
         // batch is no larger than the number of entries between two snapshots.

@@ -4,6 +4,7 @@
 //! peer rejects what is meant for another directory, so that a wiped voter cannot vote twice.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,21 +17,21 @@ use kuorum_metadata::rpc::{
 use kuorum_protocol::{DirectoryId, QuorumId};
 use kuorum_transport::Resolver;
 use kuorum_transport::http::client::{self, Client, RequestBuilder, read_body};
-use openraft::error::{
-    InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, Timeout,
-    Unreachable,
+use openraft::errors::{
+    NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
-use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+use super::messages::{AppendResponse, RaftError};
 use super::routes::{Configured, Routes};
-use super::types::{ControllerId, LogId, TypeConfig, Voter};
+use super::snapshot_transfer::Outgoing;
+use super::types::{ControllerId, LogId, Snapshot, TypeConfig, Vote, Voter};
 
 /// The sender's directory id, which older releases require.
 pub const HEADER_FROM_DIRECTORY: &str = "kuorum-from-directory";
@@ -54,7 +55,7 @@ pub const PATH_LINK: &str = "/raft/v1/link";
 /// A POST to this path, with a log index as its body, returns the recipient's
 /// [`History`](super::History) before that index. Older releases lack this path.
 pub const PATH_HISTORY: &str = "/raft/v1/history";
-/// POST, one piece of a snapshot.
+/// POST, one chunk of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
 
 /// Timeout for an identity request.
@@ -242,11 +243,7 @@ impl Network {
         path: &str,
         request: &(impl Serialize + Sync),
     ) -> Result<Option<A>, SendError> {
-        let peer = Peer {
-            network: self.clone(),
-            target,
-            node: node.clone(),
-        };
+        let peer = self.peer(target, node);
         match peer.exchange(path, request, self.timeout).await? {
             (StatusCode::NOT_FOUND, _) => Ok(None),
             (StatusCode::OK, body) => serde_json::from_slice(&body)
@@ -256,30 +253,30 @@ impl Network {
             ))),
         }
     }
-}
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Peer;
-
-    async fn new_client(&mut self, target: ControllerId, node: &Voter) -> Peer {
+    pub(super) fn peer(&self, target: ControllerId, node: &Voter) -> Peer {
         Peer {
             network: self.clone(),
             target,
             node: node.clone(),
+            max_entries: usize::MAX,
+            snapshot: Outgoing::default(),
         }
     }
 }
 
 /// A peer controller.
-#[derive(Clone, Debug)]
-pub struct Peer {
+#[derive(Debug)]
+pub(super) struct Peer {
     network: Network,
     target: ControllerId,
     node: Voter,
+    /// The most entries for the next request. A timeout halves it, and a success raises it again.
+    max_entries: usize,
+    snapshot: Outgoing,
 }
 
-pub(super) type RpcResult<T, E> =
-    Result<T, RPCError<ControllerId, Voter, RaftError<ControllerId, E>>>;
+pub(super) type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 impl Peer {
     async fn exchange(
@@ -312,19 +309,20 @@ impl Peer {
             .json(body)
     }
 
-    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
-    async fn send<Q, A, E>(
+    /// Returns the timeout of a vote or an append. openraft suggests the heartbeat interval or the
+    /// minimum election timeout, which a peer with a slow disk cannot meet.
+    #[cfg_attr(feature = "mutations", without(RaftRequestsTimeOutEarly => _option.hard_ttl()))]
+    fn timeout(&self, _option: &RPCOption) -> Duration {
+        self.network.timeout
+    }
+
+    async fn send<A: DeserializeOwned>(
         &self,
         action: RPCTypes,
         path: &str,
-        request: &Q,
+        request: &(impl Serialize + Sync),
         deadline: Duration,
-    ) -> RpcResult<A, E>
-    where
-        Q: Serialize + Sync,
-        A: DeserializeOwned,
-        E: std::error::Error + DeserializeOwned,
-    {
+    ) -> RpcResult<Result<A, RaftError>> {
         let identity = &self.network.identity;
         let failed = |error: SendError| match error {
             SendError::TimedOut => RPCError::Timeout(Timeout {
@@ -339,78 +337,119 @@ impl Peer {
         let response = self.exchange(path, request, deadline).await;
         let (status, body) = response.map_err(failed)?;
         if !status.is_success() {
-            let refusal = std::io::Error::other(format!(
-                "controller {} at {} responded with {status}",
-                self.target, self.node.address
-            ));
-            return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
+            return Err(self.refusal(status));
         }
-        let response: Result<A, RaftError<ControllerId, E>> = serde_json::from_slice(&body)
-            .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
+        serde_json::from_slice(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+    }
+
+    /// Returns an error after which openraft backs off before it retries.
+    fn refusal(&self, response: impl Debug) -> RPCError<TypeConfig> {
+        let (id, address) = (self.target, &self.node.address);
+        let message = format!("controller {id} at {address} responded with {response:?}");
+        RPCError::Unreachable(Unreachable::from_string(message))
+    }
+
+    #[cfg_attr(feature = "mutations", without(
+        OneControllerDecides => {
+            let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, rpc, option.hard_ttl());
+            Ok(sent.await.ok().and_then(Result::ok).unwrap_or(AppendResponse::Success))
+        }
+    ))]
+    async fn append(
+        &self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        option: &RPCOption,
+    ) -> RpcResult<AppendResponse> {
+        let timeout = self.timeout(option);
+        let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, rpc, timeout);
+        sent.await?.map_err(|error| self.refusal(error))
+    }
+
+    async fn send_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: &Snapshot,
+        timeout: Duration,
+    ) -> RpcResult<SnapshotResponse<TypeConfig>> {
+        loop {
+            let chunk = self.snapshot.next_chunk(vote, snapshot);
+            let sent = self.send(RPCTypes::InstallSnapshot, PATH_SNAPSHOT, &chunk, timeout);
+            let response: SnapshotResponse<TypeConfig> = match sent.await? {
+                Ok(response) => response,
+                Err(error) => {
+                    self.snapshot = Outgoing::default();
+                    return Err(self.refusal(error));
+                }
+            };
+            if chunk.done || response.vote > vote {
+                return Ok(response);
+            }
+            self.snapshot.acknowledge(&chunk);
+        }
     }
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
-    #[cfg_attr(feature = "mutations", without(
-        OneControllerDecides => {
-            let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, &rpc, _option.hard_ttl());
-            let response: RpcResult<_, openraft::error::Infallible> = sent.await;
-            Ok(response.unwrap_or(AppendEntriesResponse::Success))
-        }
-    ))]
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = Bytes;
+
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<ControllerId>, openraft::error::Infallible> {
-        let entries = rpc.entries.len() as u64;
-        let sent = self.send(
-            RPCTypes::AppendEntries,
-            PATH_APPEND,
-            &rpc,
-            self.network.timeout,
-        );
-        match sent.await {
+        mut rpc: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> RpcResult<AppendResult<TypeConfig>> {
+        rpc.entries.truncate(self.max_entries);
+        let response = self.append(&rpc, &option).await;
+        self.max_entries = match (&response, rpc.entries.len()) {
             // A busy follower may never be able to append this many entries in time.
-            Err(RPCError::Timeout(_)) if entries > 1 => {
-                Err(PayloadTooLarge::new_entries_hint(entries / 2).into())
+            (Err(RPCError::Timeout(_)), sent @ 2..) => sent / 2,
+            (Ok(_), 1..) => self
+                .max_entries
+                .saturating_add(self.max_entries.div_ceil(4)),
+            _ => self.max_entries,
+        };
+        Ok(match (response?, rpc.prev_log_id) {
+            (AppendResponse::Success, previous) => {
+                Ok(rpc.entries.last().map(|entry| entry.log_id).or(previous))
             }
-            result => result,
-        }
+            (AppendResponse::Conflict, Some(log_id)) => {
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            (AppendResponse::Conflict, None) => return Err(self.refusal(AppendResponse::Conflict)),
+            (AppendResponse::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+        })
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> RpcResult<InstallSnapshotResponse<ControllerId>, InstallSnapshotError> {
-        self.send(
-            RPCTypes::InstallSnapshot,
-            PATH_SNAPSHOT,
-            &rpc,
-            option.hard_ttl(),
-        )
-        .await
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, &snapshot, option.hard_ttl()) => Ok(sent?),
+        }
     }
 
     #[cfg_attr(feature = "mutations", without(
         OneControllerDecides => {
-            let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, _option.hard_ttl());
-            let response: RpcResult<_, openraft::error::Infallible> = sent.await;
-            Ok(response.unwrap_or_else(|_| VoteResponse::new(rpc.vote, None, true)))
+            let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl());
+            let response = sent.await.ok().and_then(Result::ok);
+            Ok(response.unwrap_or_else(|| VoteResponse::new(rpc.vote, None, true)))
         }
     ))]
     async fn vote(
         &mut self,
-        rpc: VoteRequest<ControllerId>,
-        _option: RPCOption,
-    ) -> RpcResult<VoteResponse<ControllerId>, openraft::error::Infallible> {
-        self.send(RPCTypes::Vote, PATH_VOTE, &rpc, self.network.timeout)
-            .await
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
+        let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, self.timeout(&option));
+        sent.await?.map_err(|error| self.refusal(error))
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.network.backoff))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(self.network.backoff)))
     }
 }

@@ -73,8 +73,6 @@ pub(super) fn is_majority(voters: &[Vec<ControllerId>], yes: &BTreeSet<Controlle
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     const fn ms(millis: u64) -> Duration {
@@ -82,7 +80,7 @@ mod tests {
     }
 
     fn id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(CommittedLeaderId::new(term, 1), index))
+        Some(crate::quorum::tests::id(term, index))
     }
 
     #[test]

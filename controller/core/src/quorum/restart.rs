@@ -40,7 +40,7 @@ impl Requirement {
 
 /// Returns the vote with which member `me` resumes, given its stored vote and its last entry.
 ///
-/// openraft lets a leader resume its term. With an older copy of its log, it would write new entries
+/// A leader must not resume its term. With an older copy of its log, it would write new entries
 /// under the ids of those it lost, and followers would not notice the difference.
 pub(super) fn vote_to_resume(me: ControllerId, stored: Vote, last: Option<LogId>) -> Vote {
     // An entry of a later leader shows that the vote file is an older copy.

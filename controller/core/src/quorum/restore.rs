@@ -1,7 +1,7 @@
 //! Reads and writes a stopped controller's Raft state, for the recovery of a cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Cursor};
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use kuorum_metadata::{MetadataImage, snapshot};
@@ -9,11 +9,11 @@ use kuorum_process::Supervisor;
 use kuorum_protocol::Timestamp;
 use kuorum_storage::Dir;
 use kuorum_transport::Clock;
+use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
-use openraft::{CommittedLeaderId, Membership, RaftLogReader};
 
 use super::file::{PURGED, VOTE};
-use super::types::{LogId, SnapshotMeta, StoredMembership, Vote};
+use super::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::{Identity, LogStore, StateMachine, Threads, Voter};
 
 /// Loads the snapshot in `dir` and applies all log entries after it, committed or not. Returns the
@@ -29,9 +29,8 @@ pub(crate) async fn read<D: Dir>(
     let published = machine.published();
     let from = published.applied_end().unsigned_abs();
     log.check_snapshot()?;
-    let entries = log.try_get_log_entries(from..).await;
-    let applied = machine.apply(entries.map_err(io::Error::other)?).await;
-    applied.map_err(io::Error::other)?;
+    let entries = log.try_get_log_entries(from..).await?;
+    machine.apply_entries(entries).await;
     Ok((published.image(), published.last_decided_at()))
 }
 
@@ -45,23 +44,21 @@ pub async fn write<D: Dir>(
     let id = identity.controller_id;
     let term = u64::from(image.controller_epoch().0.unsigned_abs());
     let last = LogId::new(
-        CommittedLeaderId::new(term, id),
+        LeaderId { term, node_id: id },
         image.offset().unsigned_abs(),
     );
     let voter = Voter {
         address,
         directory_id: identity.directory_id,
     };
-    let members = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, voter)]));
+    let members = Membership::from(BTreeMap::from([(id, voter)]));
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), members),
-        snapshot_id: last.to_string(),
     };
-    let data = Box::new(Cursor::new(snapshot::encode(image)));
+    let data = snapshot::encode(image).into();
     let mut machine = StateMachine::open(dir.clone(), Supervisor::new(), 0)?;
-    let installed = machine.install_snapshot(&meta, data).await;
-    installed.map_err(io::Error::other)?;
+    machine.install_snapshot(&meta, data).await?;
     PURGED.write_json(dir, &last)?;
     // Write the vote file last, because it marks the directory as used. If this function fails
     // earlier, it can be run again.

@@ -8,11 +8,13 @@
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
-use std::io::{self, Cursor};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
 use kuorum_metadata::features::check_supported;
 use kuorum_metadata::{Applied, MetadataImage, MetadataRecord, RecordBatch, snapshot};
 use kuorum_process::{Essential, Supervisor};
@@ -20,17 +22,15 @@ use kuorum_protocol::Timestamp;
 use kuorum_rules::events::{self, Event, History};
 use kuorum_rules::parts::{Assembled, Assembler};
 use kuorum_storage::Dir;
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::file::SNAPSHOT;
-use super::types::{
-    Entry, LogId, Outcome, Snapshot, SnapshotMeta, StorageError, StorageIOError, StoredMembership,
-    TypeConfig,
-};
+use super::messages::SnapshotHeader;
+use super::types::{Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How many bytes of recently applied entries are kept in memory, to be streamed to brokers.
 const RECENT_BYTES: usize = 16 * 1024 * 1024;
@@ -270,8 +270,7 @@ impl Published {
 }
 
 /// The state machine that openraft drives.
-pub struct StateMachine<D: Dir> {
-    dir: D,
+pub struct StateMachine {
     image: MetadataImage,
     last_applied: Option<LogId>,
     membership: StoredMembership,
@@ -292,7 +291,7 @@ pub struct StateMachine<D: Dir> {
     _alive: Essential,
 }
 
-impl<D: Dir> Debug for StateMachine<D> {
+impl Debug for StateMachine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StateMachine")
             .field("last_applied", &self.last_applied)
@@ -304,8 +303,13 @@ impl<D: Dir> Debug for StateMachine<D> {
 /// that entry.
 pub(super) type Covered = watch::Receiver<Option<LogId>>;
 
+/// Replaces the snapshot's file. It hides the directory's type, which would otherwise become a type
+/// parameter of `Raft` and of all its users.
+type WriteFile = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
+
 /// The last snapshot on the disk.
 struct SnapshotStore {
+    write_file: WriteFile,
     /// Locked while a new snapshot is written, to prevent concurrent writes.
     stored: Mutex<Option<Stored>>,
     covered: watch::Sender<Option<LogId>>,
@@ -315,20 +319,19 @@ struct SnapshotStore {
 #[derive(Clone)]
 struct Stored {
     meta: SnapshotMeta,
-    data: Arc<Vec<u8>>,
+    data: Bytes,
 }
 
 /// The first line of a snapshot file's body; the image follows it.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
 struct Head {
-    meta: SnapshotMeta,
+    meta: SnapshotHeader,
 }
 
 impl Stored {
     fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let mut bytes = serde_json::to_vec(&Head {
-            meta: self.meta.clone(),
+            meta: SnapshotHeader::new(&self.meta, self.data.len()),
         })?;
         bytes.push(b'\n');
         bytes.extend_from_slice(&self.data);
@@ -344,8 +347,8 @@ impl Stored {
             })?;
         let head: Head = serde_json::from_slice(&bytes[..end])?;
         Ok(Self {
-            meta: head.meta,
-            data: Arc::new(bytes[end + 1..].to_vec()),
+            meta: head.meta.into(),
+            data: Bytes::copy_from_slice(&bytes[end + 1..]),
         })
     }
 
@@ -360,18 +363,18 @@ impl Stored {
     fn to_snapshot(&self) -> Snapshot {
         Snapshot {
             meta: self.meta.clone(),
-            snapshot: Box::new(Cursor::new(self.data.as_ref().clone())),
+            snapshot: self.data.clone(),
         }
     }
 }
 
-impl<D: Dir> StateMachine<D> {
+impl StateMachine {
     /// Loads the last snapshot in `dir`, if any. Keeps up to `max_events` events. Events after the
     /// snapshot are derived again as the log is replayed.
     ///
     /// # Errors
     /// If the snapshot cannot be read, is damaged, or is of a newer format.
-    pub fn open(dir: D, supervisor: Supervisor, max_events: usize) -> io::Result<Self> {
+    pub fn open<D: Dir>(dir: D, supervisor: Supervisor, max_events: usize) -> io::Result<Self> {
         let stored = SNAPSHOT
             .read(&dir)?
             .map(|bytes| Stored::from_bytes(&bytes))
@@ -393,12 +396,12 @@ impl<D: Dir> StateMachine<D> {
         let published = Published::new(image.clone(), end_of(last_applied), history);
         *published.snapshot.lock() = stored.as_ref().map(|stored| stored.info(None));
         let snapshots = SnapshotStore {
+            write_file: Box::new(move |bytes| SNAPSHOT.write(&dir, bytes)),
             stored: Mutex::new(stored),
             covered: watch::channel(last_applied).0,
         };
         let published = Arc::new(published);
         Ok(Self {
-            dir,
             image,
             last_applied,
             membership,
@@ -429,6 +432,74 @@ impl<D: Dir> StateMachine<D> {
     /// Returns the shared applied state.
     pub fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published)
+    }
+
+    /// Applies committed entries, publishes the result, and returns the outcome of each entry.
+    pub(super) async fn apply_entries(
+        &mut self,
+        entries: impl IntoIterator<Item = Entry>,
+    ) -> Vec<Outcome> {
+        self.supervisor.panic_if_injected(super::MACHINE);
+        let mut outcomes = Vec::new();
+        let mut news = News::default();
+        let mut records_since_yield = 0;
+        for entry in entries {
+            if records_since_yield >= RECORDS_PER_YIELD {
+                records_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
+            let offset = entry.log_id.index as i64;
+            let previous = self.last_applied.replace(entry.log_id);
+            let mut skipped = false;
+            match entry.payload {
+                EntryPayload::Blank => {}
+                EntryPayload::Membership(membership) => {
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                }
+                EntryPayload::Normal(batch) => {
+                    records_since_yield += batch.records.len();
+                    let (current, decided_under) =
+                        (self.image.controller_epoch(), batch.controller_epoch);
+                    skipped = match self.parts.push(current, offset, &batch) {
+                        Assembled::Single => {
+                            !self.apply_batch(offset, offset, batch, &mut news).await
+                        }
+                        Assembled::Whole {
+                            first_offset,
+                            batch,
+                        } => {
+                            !self
+                                .apply_batch(first_offset, offset, batch.into(), &mut news)
+                                .await
+                        }
+                        Assembled::Held => false,
+                        Assembled::Discarded => true,
+                    };
+                    if skipped {
+                        tracing::info!(
+                            offset,
+                            %decided_under,
+                            controller_epoch = %current,
+                            "skipped an entry from a stale controller epoch"
+                        );
+                    }
+                    if !self.parts.is_holding() {
+                        self.before_parts = None;
+                    } else if self.before_parts.is_none() {
+                        self.before_parts = Some((previous, self.membership.clone()));
+                    }
+                }
+            }
+            outcomes.push(Outcome { offset, skipped });
+        }
+        if news.events.len() > MAX_INLINE_RECORDS {
+            let events = std::mem::take(&mut news.events);
+            self.published.push_many_events(events).await;
+        }
+        let end = end_of(self.last_applied);
+        self.published
+            .advance(self.image.clone(), news.entries, news.events, end);
+        outcomes
     }
 
     /// Applies a complete batch of records, whose first log entry is at `first_offset` and whose
@@ -525,89 +596,36 @@ fn end_of(last_applied: Option<LogId>) -> i64 {
     last_applied.map_or(0, |id| id.index as i64 + 1)
 }
 
-impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
-    type SnapshotBuilder = Builder<D>;
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Bytes;
+    type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        self.supervisor.panic_if_injected(super::MACHINE);
-        let mut outcomes = Vec::new();
-        let mut news = News::default();
-        let mut records_since_yield = 0;
-        for entry in entries {
-            if records_since_yield >= RECORDS_PER_YIELD {
-                records_since_yield = 0;
-                tokio::task::yield_now().await;
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        // Respond only once the entries are published, so that a proposer finds its records.
+        let outcomes = self.apply_entries(entries).await;
+        for (responder, outcome) in responders.into_iter().zip(outcomes) {
+            if let Some(responder) = responder {
+                responder.send(outcome);
             }
-            let offset = entry.log_id.index as i64;
-            let previous = self.last_applied.replace(entry.log_id);
-            let mut skipped = false;
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                }
-                EntryPayload::Normal(batch) => {
-                    records_since_yield += batch.records.len();
-                    let (current, decided_under) =
-                        (self.image.controller_epoch(), batch.controller_epoch);
-                    skipped = match self.parts.push(current, offset, &batch) {
-                        Assembled::Single => {
-                            !self.apply_batch(offset, offset, batch, &mut news).await
-                        }
-                        Assembled::Whole {
-                            first_offset,
-                            batch,
-                        } => {
-                            !self
-                                .apply_batch(first_offset, offset, batch.into(), &mut news)
-                                .await
-                        }
-                        Assembled::Held => false,
-                        Assembled::Discarded => true,
-                    };
-                    if skipped {
-                        tracing::info!(
-                            offset,
-                            %decided_under,
-                            controller_epoch = %current,
-                            "skipped an entry from a stale controller epoch"
-                        );
-                    }
-                    if !self.parts.is_holding() {
-                        self.before_parts = None;
-                    } else if self.before_parts.is_none() {
-                        self.before_parts = Some((previous, self.membership.clone()));
-                    }
-                }
-            }
-            outcomes.push(Outcome { offset, skipped });
         }
-        if news.events.len() > MAX_INLINE_RECORDS {
-            let events = std::mem::take(&mut news.events);
-            self.published.push_many_events(events).await;
-        }
-        let end = end_of(self.last_applied);
-        self.published
-            .advance(self.image.clone(), news.entries, news.events, end);
-        Ok(outcomes)
+        Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder<D> {
+    async fn get_snapshot_builder(&mut self) -> Builder {
         let (last_applied, membership) = (self.before_parts.clone())
             .unwrap_or_else(|| (self.last_applied, self.membership.clone()));
         self.published
             .records_since_snapshot
             .store(0, Ordering::Relaxed);
         Builder {
-            dir: self.dir.clone(),
             image: self.image.clone(),
             history: self.published.with_history(History::clone),
             last_applied,
@@ -619,27 +637,14 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let data = snapshot.into_inner();
-        let fail =
-            |error: io::Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
-        let (image, history) = unpack(&data, self.max_events).map_err(fail)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+        let (image, history) = unpack(&data, self.max_events)?;
         let stored = Stored {
             meta: meta.clone(),
-            data: Arc::new(data),
+            data,
         };
         let info = stored.info(None);
-        store(&self.dir, &self.snapshots, stored, &self.supervisor)
-            .await
-            .map_err(fail)?;
+        store(&self.snapshots, stored, &self.supervisor).await?;
         self.published.note_snapshot(info);
         self.image = image;
         (self.parts, self.before_parts) = Default::default();
@@ -650,7 +655,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self
             .snapshots
             .stored
@@ -662,8 +667,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
 
 /// Builds a snapshot from clones of the image and event history, concurrently with the state
 /// machine.
-pub struct Builder<D: Dir> {
-    dir: D,
+pub struct Builder {
     image: MetadataImage,
     history: History,
     last_applied: Option<LogId>,
@@ -675,7 +679,7 @@ pub struct Builder<D: Dir> {
     supervisor: Supervisor,
 }
 
-impl<D: Dir> Debug for Builder<D> {
+impl Debug for Builder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Builder")
             .field("last_applied", &self.last_applied)
@@ -683,43 +687,36 @@ impl<D: Dir> Debug for Builder<D> {
     }
 }
 
-impl<D: Dir> RaftSnapshotBuilder<TypeConfig> for Builder<D> {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let id = self
-            .last_applied
-            .map_or_else(|| "empty".to_owned(), |id| id.to_string());
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (image, history) = (self.image.clone(), self.history.clone());
         let data = tokio::task::spawn_blocking(move || pack(&image, &history))
             .await
-            .map_err(|error| StorageIOError::write_snapshot(None, &io::Error::other(error)))?;
+            .map_err(io::Error::other)?;
         let stored = Stored {
             meta: SnapshotMeta {
                 last_log_id: self.last_applied,
                 last_membership: self.membership.clone(),
-                snapshot_id: id,
             },
-            data: Arc::new(data),
+            data: data.into(),
         };
         let snapshot = stored.to_snapshot();
         let info = stored.info(self.as_of);
-        store(&self.dir, &self.snapshots, stored, &self.supervisor)
-            .await
-            .map_err(|error| {
-                StorageIOError::write_snapshot(Some(snapshot.meta.signature()), &error)
-            })?;
+        store(&self.snapshots, stored, &self.supervisor).await?;
         self.published.note_snapshot(info);
         Ok(snapshot)
     }
 }
 
 /// Replaces the snapshot on disk and then in memory, unless a later one is already there.
-async fn store<D: Dir>(
-    dir: &D,
+async fn store(
     snapshots: &Arc<SnapshotStore>,
     stored: Stored,
     supervisor: &Supervisor,
 ) -> io::Result<()> {
-    let (dir, snapshots) = (dir.clone(), Arc::clone(snapshots));
+    let snapshots = Arc::clone(snapshots);
     let result = tokio::task::spawn_blocking(move || {
         let mut current = snapshots.stored.lock();
         if current
@@ -728,7 +725,7 @@ async fn store<D: Dir>(
         {
             return Ok(());
         }
-        SNAPSHOT.write(&dir, &stored.to_bytes()?)?;
+        (snapshots.write_file)(&stored.to_bytes()?)?;
         snapshots.covered.send_replace(stored.meta.last_log_id);
         *current = Some(stored);
         Ok(())

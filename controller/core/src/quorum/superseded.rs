@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kuorum_storage::Dir;
+use openraft::async_runtime::WatchReceiver;
 
 use super::Quorum;
 use super::file::SUPERSEDED;
@@ -67,7 +68,13 @@ impl Quorum {
     }
 
     fn is_lone_founder(&self) -> bool {
-        let stored = self.inner.raft.metrics().borrow().membership_config.clone();
+        let stored = self
+            .inner
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let directories = stored.nodes().map(|(_, node)| node.directory_id);
         stored.log_id().is_some_and(|id| id.index == 0)
             && directories.eq([self.identity().directory_id])

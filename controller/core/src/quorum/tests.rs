@@ -4,9 +4,11 @@ mod changes;
 mod degraded;
 mod elections;
 mod members;
+mod messages;
 mod older_copies;
 mod parts;
 mod replay;
+mod snapshots;
 
 use std::fmt::Debug;
 use std::io;
@@ -18,10 +20,10 @@ use kuorum_process::Supervisor;
 use kuorum_protocol::{ControllerEpoch, Timestamp, TopicId};
 use kuorum_storage::{Dir, DirFile, SimDir};
 use kuorum_transport::Clock;
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{
-    CommittedLeaderId, EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder,
+    EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError,
 };
 
 use tokio::sync::watch;
@@ -30,13 +32,13 @@ use uuid::Uuid;
 use super::Threads;
 use super::log_store::LogStore;
 use super::state_machine::{Covered, StateMachine};
-use super::types::{Entry, LogId, StorageError, TypeConfig, Vote};
+use super::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
-fn id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+pub(super) fn id(term: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 
-fn blank(term: u64, index: u64) -> Entry {
+pub(super) fn blank(term: u64, index: u64) -> Entry {
     Entry {
         log_id: id(term, index),
         payload: EntryPayload::Blank,
@@ -82,15 +84,19 @@ impl<D: Dir> RaftLogReader<TypeConfig> for Filled<D> {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         self.0.try_get_log_entries(range).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.0.read_vote().await
     }
 }
 
 impl<D: Dir> RaftLogStorage<TypeConfig> for Filled<D> {
     type LogReader = LogStore<D>;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         self.0.get_log_state().await
     }
 
@@ -98,19 +104,11 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for Filled<D> {
         self.0.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.0.save_vote(vote).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.0.read_vote().await
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -134,19 +132,19 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for Filled<D> {
         self.0.append(all, callback).await
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.0.truncate(log_id).await
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.0.truncate_after(last).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.0.purge(log_id).await
     }
 }
 
 struct Simulated;
 
-impl StoreBuilder<TypeConfig, Filled<SimDir>, StateMachine<SimDir>> for Simulated {
-    async fn build(&self) -> Result<((), Filled<SimDir>, StateMachine<SimDir>), StorageError> {
+impl StoreBuilder<TypeConfig, Filled<SimDir>, StateMachine> for Simulated {
+    async fn build(&self) -> Result<((), Filled<SimDir>, StateMachine), StorageError<TypeConfig>> {
         let dir = SimDir::new(7);
         dir.create().expect("the simulated disk has room");
         let machine =
@@ -155,9 +153,9 @@ impl StoreBuilder<TypeConfig, Filled<SimDir>, StateMachine<SimDir>> for Simulate
     }
 }
 
-#[test]
-fn the_stores_pass_the_suite_of_openraft() {
-    Suite::test_all(Simulated).expect("the suite passes");
+#[tokio::test]
+async fn the_stores_pass_the_suite_of_openraft() {
+    Suite::test_all(Simulated).await.expect("the suite passes");
 }
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -188,7 +186,7 @@ async fn what_was_acknowledged_survives_the_power_failing() {
         for pair in acknowledged.chunks(2) {
             store.blocking_append(pair.to_vec()).await.unwrap();
         }
-        store.truncate(id(1, 15)).await.unwrap();
+        store.truncate_after(Some(id(1, 14))).await.unwrap();
         store.blocking_append([decision(2, 15, 10)]).await.unwrap();
         store.save_vote(&Vote::new_committed(4, 2)).await.unwrap();
         store.purge(id(1, 3)).await.unwrap();
@@ -326,15 +324,14 @@ async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
     }
 }
 
-/// openraft installs a snapshot and purges its entries concurrently. After a power failure at any
+/// A snapshot is installed while its entries are purged. After a power failure at any
 /// point, there must be no gap between the snapshot and the log.
 #[tokio::test]
 async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
     let mut sender = StateMachine::open(fresh(1), Supervisor::new(), 100).unwrap();
     sender
-        .apply([activation(), topic(1), topic(2), topic(3)])
-        .await
-        .unwrap();
+        .apply_entries([activation(), topic(1), topic(2), topic(3)])
+        .await;
     let mut builder = sender.get_snapshot_builder().await;
     let snapshot = builder.build_snapshot().await.unwrap();
     for change in 0.. {
@@ -448,7 +445,7 @@ async fn entries_that_were_cut_on_purpose_are_not_missed() {
         store.blocking_append([blank(1, index)]).await.unwrap();
     }
     store.mark_durable_end().await.unwrap();
-    store.truncate(id(1, 2)).await.unwrap();
+    store.truncate_after(Some(id(1, 1))).await.unwrap();
     drop(store);
     dir.crash();
     let store = open(&dir);
@@ -537,7 +534,7 @@ async fn a_snapshot_survives_and_is_replaced_whole() {
         log_id: id(1, 0),
         payload: EntryPayload::Normal(Arc::new(batch)),
     };
-    let outcomes = machine.apply([taken, decision(1, 1, 10)]).await.unwrap();
+    let outcomes = machine.apply_entries([taken, decision(1, 1, 10)]).await;
     assert!(outcomes.iter().all(|outcome| !outcome.skipped));
     machine
         .get_snapshot_builder()
@@ -545,7 +542,7 @@ async fn a_snapshot_survives_and_is_replaced_whole() {
         .build_snapshot()
         .await
         .unwrap();
-    machine.apply([decision(1, 2, 20)]).await.unwrap();
+    machine.apply_entries([decision(1, 2, 20)]).await;
     let digest_at_two = machine.published().image().digest();
     machine
         .get_snapshot_builder()
@@ -569,7 +566,7 @@ async fn a_snapshot_survives_and_is_replaced_whole() {
         log_id: id(2, 3),
         payload: EntryPayload::Normal(Arc::new(stale)),
     };
-    assert!(machine.apply([stale]).await.unwrap()[0].skipped);
+    assert!(machine.apply_entries([stale]).await[0].skipped);
     assert_eq!(machine.published().image().digest(), digest_at_two);
 }
 
@@ -605,7 +602,7 @@ fn activation() -> Entry {
 }
 
 /// Formats each event as `id at`.
-fn told<D: Dir>(machine: &StateMachine<D>) -> Vec<String> {
+fn told(machine: &StateMachine) -> Vec<String> {
     machine.published().with_history(|history| {
         let events = history.events();
         events
@@ -620,11 +617,10 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     let dir = fresh(9);
     let mut machine = open(&dir);
     machine
-        .apply([activation(), topic(1), topic(2)])
-        .await
-        .unwrap();
+        .apply_entries([activation(), topic(1), topic(2)])
+        .await;
     let mut builder = machine.get_snapshot_builder().await;
-    machine.apply([topic(3)]).await.unwrap();
+    machine.apply_entries([topic(3)]).await;
     assert_eq!(told(&machine), ["0@1000", "1@1001", "2@1002", "3@1003"]);
     // The snapshot must hold the state from when its builder was created, without the entries
     // applied since.
@@ -635,21 +631,19 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     // The log is applied again from the snapshot on.
     let mut machine = open(&dir);
     assert_eq!(told(&machine), ["0@1000", "1@1001", "2@1002"]);
-    machine.apply([topic(3)]).await.unwrap();
+    machine.apply_entries([topic(3)]).await;
     assert_eq!(told(&machine), ["0@1000", "1@1001", "2@1002", "3@1003"]);
-    machine.apply([topic(4)]).await.unwrap();
+    machine.apply_entries([topic(4)]).await;
     assert_eq!(told(&machine), ["1@1001", "2@1002", "3@1003", "4@1004"]);
 
     // A lagging member gets the missed events with the snapshot.
     let other_dir = fresh(10);
     let mut other = open(&other_dir);
-    let mut receiving = other.begin_receiving_snapshot().await.unwrap();
-    *receiving = *snapshot.snapshot;
     other
-        .install_snapshot(&snapshot.meta, receiving)
+        .install_snapshot(&snapshot.meta, snapshot.snapshot)
         .await
         .unwrap();
-    other.apply([topic(3), topic(4)]).await.unwrap();
+    other.apply_entries([topic(3), topic(4)]).await;
     assert_eq!(told(&other), told(&machine));
     drop(other);
     other_dir.crash();

@@ -2,12 +2,15 @@
 //!
 //! Only the `quorum` module and its RPC handlers should depend on openraft.
 
-use std::io::Cursor;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kuorum_metadata::record::RecordBatch;
 use kuorum_protocol::DirectoryId;
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
+
+use super::StateMachine;
 
 openraft::declare_raft_types!(
     /// The types of the controllers' Raft.
@@ -16,24 +19,24 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = ControllerId,
         Node = Voter,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = super::runtime::LongTimeouts,
+
 );
 
 /// A controller's number, chosen by the operator.
 pub type ControllerId = u64;
 
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type LogId = openraft::LogId<ControllerId>;
-pub(crate) type Vote = openraft::Vote<ControllerId>;
-pub(crate) type StorageError = openraft::StorageError<ControllerId>;
-pub(crate) type StorageIOError = openraft::StorageIOError<ControllerId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<ControllerId, Voter>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<ControllerId, Voter>;
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type Metrics = openraft::RaftMetrics<ControllerId, Voter>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type Payload = alias::PayloadOf<TypeConfig>;
+pub(crate) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = alias::MembershipOf<TypeConfig>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Bytes>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+pub(crate) type MetricsReceiver = alias::WatchReceiverOf<TypeConfig, Metrics>;
 
 /// A member of the quorum: where it listens, and which directory holds its vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use kuorum_metadata::rpc::{ControllerPeer, VoterSet};
 use kuorum_rules::features::ControllerFeatures;
 use kuorum_transport::http::client::MIN_REQUEST_TIMEOUT;
+use openraft::async_runtime::WatchReceiver;
 
 use super::{ControllerId, ControllerInfo, Quorum, Status};
 
@@ -36,7 +37,13 @@ impl Quorum {
     /// Returns the voter list to send to brokers, or `None` if the log entry that records it has
     /// not been applied yet and so may still be discarded.
     pub fn voter_set(&self) -> Option<VoterSet> {
-        let stored = self.inner.raft.metrics().borrow().membership_config.clone();
+        let stored = self
+            .inner
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let offset = stored.log_id().as_ref()?.index as i64;
         let membership = stored.membership();
         let voters = membership.voter_ids().filter_map(|id| {

@@ -3,13 +3,12 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use openraft::Vote;
-use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
 use super::{Payload, Rpc};
-use crate::quorum::{ControllerId, PreVoteRequest, TypeConfig};
+use crate::quorum::{PreVoteRequest, SnapshotChunk, TypeConfig, Vote};
 
-/// Handles AppendEntries. openraft's result is serialized unchanged, including errors.
+/// Handles AppendEntries. The whole `Result` is serialized, so an error also has the status 200.
 pub(super) async fn append(
     State(rpc): State<Rpc>,
     Payload(request): Payload<AppendEntriesRequest<TypeConfig>>,
@@ -19,7 +18,7 @@ pub(super) async fn append(
 
 pub(super) async fn vote(
     State(rpc): State<Rpc>,
-    Payload(request): Payload<VoteRequest<ControllerId>>,
+    Payload(request): Payload<VoteRequest<TypeConfig>>,
 ) -> Response {
     Json(rpc.quorum.on_vote(request).await).into_response()
 }
@@ -33,15 +32,12 @@ pub(super) async fn pre_vote(
 
 pub(super) async fn snapshot(
     State(rpc): State<Rpc>,
-    Payload(request): Payload<InstallSnapshotRequest<TypeConfig>>,
+    Payload(request): Payload<SnapshotChunk>,
 ) -> Response {
     Json(rpc.quorum.on_snapshot(request).await).into_response()
 }
 
-pub(super) async fn lease(
-    State(rpc): State<Rpc>,
-    Payload(leader): Payload<Vote<ControllerId>>,
-) -> Response {
+pub(super) async fn lease(State(rpc): State<Rpc>, Payload(leader): Payload<Vote>) -> Response {
     Json(rpc.quorum.on_lease(leader)).into_response()
 }
 

@@ -9,20 +9,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::elections::{ALL, others};
 use super::members::Members;
-use crate::quorum::{ControllerId, ProposeError, QuorumConfig, Threads};
+use crate::quorum::{ControllerId, ProposeError, QuorumConfig, Term, Threads};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Commits bursts of entries. `active` must be able to decide throughout.
-async fn assert_stays_and_commits(members: &Members, active: ControllerId) {
-    let quorum = members.quorum(active);
-    let batch = || RecordBatch {
+fn empty_batch() -> RecordBatch {
+    RecordBatch {
         controller_epoch: ControllerEpoch(0),
         decided_at: Timestamp::NONE,
         records: Vec::new(),
-    };
+    }
+}
+
+/// Commits bursts of entries. `active` must be able to decide throughout.
+async fn assert_stays_and_commits(members: &Members, active: ControllerId) {
+    let quorum = members.quorum(active);
     let commits = async {
         for (burst, pause) in [
             (1, 1_000),
@@ -32,7 +35,7 @@ async fn assert_stays_and_commits(members: &Members, active: ControllerId) {
             (1, 1_100),
             (2, 2_000),
         ] {
-            try_join_all((0..burst).map(|_| quorum.propose(batch())))
+            try_join_all((0..burst).map(|_| quorum.propose(empty_batch())))
                 .await
                 .unwrap();
             sleep(ms(pause)).await;
@@ -141,12 +144,7 @@ fn outlasts_slow_syncs(slow_followers: usize) -> bool {
         sleep(BEGINS + ms(1_000)).await;
         let commits = async {
             for _ in 0..3 {
-                let batch = RecordBatch {
-                    controller_epoch: ControllerEpoch(0),
-                    decided_at: Timestamp::NONE,
-                    records: Vec::new(),
-                };
-                members.quorum(active).propose(batch).await?;
+                members.quorum(active).propose(empty_batch()).await?;
             }
             Ok::<_, ProposeError>(())
         };
@@ -237,4 +235,43 @@ async fn a_leader_that_accepts_no_connections_is_replaced() {
     assert!(members.quorum(blocked).is_listener_blocked());
     assert!(!members.controllers[&blocked].may_decide());
     assert_stays_and_commits(&members, active).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_link_passes_only_heartbeats_is_replaced() {
+    let members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
+    let stuck = members.active(&ALL).await;
+    sleep(ms(2_000)).await;
+    members.network.drop_entries(stuck);
+    let (quorum, start) = (members.quorum(stuck), Instant::now());
+    let term = quorum.leading().unwrap();
+    let proposal = quorum.submit(term, empty_batch()).await.unwrap();
+    let active = members.active(&others(stuck)).await;
+    assert!(start.elapsed() < ms(3_500), "{:?}", start.elapsed());
+    assert!(proposal.applied().await.is_err());
+    assert_stays_and_commits(&members, active).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn proposals_wait_for_a_late_majority_and_keep_their_order() {
+    let members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
+    let active = members.active(&ALL).await;
+    sleep(ms(2_000)).await;
+    let quorum = members.quorum(active);
+    let (term, first) = (quorum.leading().unwrap(), quorum.published().applied_end());
+    // Without heartbeats openraft's lease expires, while the renewals prevent an election.
+    quorum.inner.raft.runtime_config().heartbeat(false);
+    sleep(ms(1_000)).await;
+    let mut proposals = Vec::new();
+    for _ in 0..3 {
+        proposals.push(quorum.submit(term, empty_batch()).await.unwrap());
+    }
+    for (offset, proposal) in (first..).zip(proposals) {
+        assert_eq!(proposal.applied().await.unwrap().offset, offset);
+    }
+    let of_another_term = quorum.submit(Term(term.0 - 1), empty_batch()).await;
+    assert!(matches!(
+        of_another_term,
+        Err(ProposeError::NotLeader { .. })
+    ));
 }

@@ -53,8 +53,8 @@ async fn a_lost_leader_is_replaced_within_a_second() {
 }
 
 /// A Raft leader is cut off from the network right after proposing the entry that would make it the
-/// active controller. It later catches up from a snapshot, so openraft never completes that
-/// proposal. It must still become active when it is next elected.
+/// active controller. It later catches up from a snapshot, which replaces that proposal. It
+/// must still become active when it is next elected.
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_proposal_a_snapshot_replaced_activates_when_it_leads_again() {
     let config = QuorumConfig {

@@ -26,7 +26,7 @@ use crate::active::Active;
 use crate::quorum::{
     ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_DISK, PATH_HISTORY,
     PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum,
-    QuorumConfig, Threads, TypeConfig, controller_name,
+    QuorumConfig, SnapshotChunk, Threads, TypeConfig, controller_name,
 };
 
 /// The latency of a request.
@@ -59,6 +59,10 @@ struct Inner {
     lost_probes: BTreeMap<(ControllerId, ControllerId), u32>,
     /// Cuts off the next leader that sends a membership with these voters, before it is delivered.
     interrupts_membership: Option<Vec<BTreeSet<ControllerId>>>,
+    /// Whether to cut off the next member that is sent a snapshot's chunk other than the first.
+    interrupts_snapshot: bool,
+    /// Members whose requests are lost if they carry entries.
+    loses_entries: BTreeSet<ControllerId>,
 }
 
 impl Network {
@@ -79,8 +83,18 @@ impl Network {
         self.inner.lock().interrupts_membership = Some(sets.collect());
     }
 
+    /// Arranges to cut off the next member that has received the first chunk of a larger snapshot.
+    pub(super) fn cut_off_at_second_chunk(&self) {
+        self.inner.lock().interrupts_snapshot = true;
+    }
+
     pub(super) fn drop_link(&self, from: ControllerId, to: ControllerId) {
         self.inner.lock().dropped.insert((from, to));
+    }
+
+    /// Drops the requests of `from` that carry entries, as a link with a wrong MTU does.
+    pub(super) fn drop_entries(&self, from: ControllerId) {
+        self.inner.lock().loses_entries.insert(from);
     }
 
     pub(super) fn delay(&self, one_way: Duration) {
@@ -104,6 +118,7 @@ impl Network {
     pub(super) fn mend(&self) {
         self.inner.lock().cut_off.clear();
         self.inner.lock().dropped.clear();
+        self.inner.lock().loses_entries.clear();
     }
 }
 
@@ -145,6 +160,13 @@ impl Transport for Wire {
                 if inner.interrupts_membership.take_if(is_sent).is_some() {
                     inner.cut_off.insert(from);
                 }
+                if inner.interrupts_snapshot && path == PATH_SNAPSHOT {
+                    let chunk: SnapshotChunk = serde_json::from_slice(request.body()).unwrap();
+                    if chunk.offset > 0 {
+                        inner.interrupts_snapshot = false;
+                        inner.cut_off.insert(to);
+                    }
+                }
                 let is_lost = match inner.lost_probes.get_mut(&(from, to)) {
                     Some(left) if path == PATH_IDENTITY && *left > 0 => {
                         *left -= 1;
@@ -152,7 +174,11 @@ impl Transport for Wire {
                     }
                     _ => false,
                 };
+                let is_too_large = path == PATH_APPEND
+                    && inner.loses_entries.contains(&from)
+                    && has_entries(request.body());
                 let passes = !is_lost
+                    && !is_too_large
                     && !inner.cut_off.contains(&from)
                     && !inner.cut_off.contains(&to)
                     && !inner.dropped.contains(&(from, to))
@@ -214,6 +240,11 @@ fn is_activation(sender: ControllerId, body: &[u8]) -> bool {
     records.flatten().any(|record| {
         matches!(record, MetadataRecord::ControllerEpoch { controller_id, .. } if *controller_id == sender)
     })
+}
+
+fn has_entries(body: &[u8]) -> bool {
+    let request: AppendEntriesRequest<TypeConfig> = serde_json::from_slice(body).unwrap();
+    !request.entries.is_empty()
 }
 
 fn has_voters(body: &[u8], voters: &[BTreeSet<ControllerId>]) -> bool {

@@ -17,11 +17,11 @@ fn part(index: u64, part: usize) -> Entry {
 #[tokio::test]
 async fn a_snapshot_amid_a_decision_ends_before_its_first_part() {
     let open = |dir: &SimDir| StateMachine::open(dir.clone(), Supervisor::new(), 10).unwrap();
-    let topics = |machine: &StateMachine<SimDir>| machine.published().image().topic_count();
+    let topics = |machine: &StateMachine| machine.published().image().topic_count();
     let dir = fresh(1);
     let mut machine = open(&dir);
     let begun = [activation(), topic(1), part(2, 0), blank(1, 3)];
-    machine.apply(begun.clone()).await.unwrap();
+    machine.apply_entries(begun.clone()).await;
     assert_eq!(
         (topics(&machine), machine.published().applied_end()),
         (1, 4)
@@ -34,9 +34,8 @@ async fn a_snapshot_amid_a_decision_ends_before_its_first_part() {
 
     let mut machine = open(&dir);
     machine
-        .apply([part(2, 0), blank(1, 3), part(4, 1)])
-        .await
-        .unwrap();
+        .apply_entries([part(2, 0), blank(1, 3), part(4, 1)])
+        .await;
     assert_eq!(topics(&machine), 3);
     assert_eq!(told(&machine), ["0@1000", "1@1001", "4@1004", "4@1004"]);
     let mut builder = machine.get_snapshot_builder().await;
@@ -45,11 +44,11 @@ async fn a_snapshot_amid_a_decision_ends_before_its_first_part() {
 
     // A member that is sent a snapshot forgets the parts that it holds.
     let mut other = open(&fresh(2));
-    other.apply(begun).await.unwrap();
+    other.apply_entries(begun).await;
     other
         .install_snapshot(&after.meta, after.snapshot)
         .await
         .unwrap();
-    assert!(other.apply([part(5, 1)]).await.unwrap()[0].skipped);
+    assert!(other.apply_entries([part(5, 1)]).await[0].skipped);
     assert_eq!(topics(&other), 3);
 }

@@ -72,7 +72,7 @@ fn topics(count: u64, interval_ms: i64) -> impl Iterator<Item = Entry> {
     [activation()].into_iter().chain(topics)
 }
 
-fn machine() -> StateMachine<SimDir> {
+fn machine() -> StateMachine {
     StateMachine::open(fresh(1), Supervisor::new(), 10_000).unwrap()
 }
 
@@ -80,8 +80,8 @@ fn machine() -> StateMachine<SimDir> {
 async fn many_small_entries_are_applied_in_parts() {
     for (count, expected_yields) in [(100, 0), (1_000, 9)] {
         let mut machine = machine();
-        let (outcomes, yields) = count_yields(machine.apply(topics(count, 1))).await;
-        assert_eq!(outcomes.unwrap().len() as u64, count);
+        let (outcomes, yields) = count_yields(machine.apply_entries(topics(count, 1))).await;
+        assert_eq!(outcomes.len() as u64, count);
         assert_eq!(machine.published().image().topic_count() as u64, count - 1);
         assert_eq!(yields, expected_yields, "{count} entries");
     }
@@ -89,7 +89,7 @@ async fn many_small_entries_are_applied_in_parts() {
 
 #[tokio::test]
 async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
-    let oldest_kept = |machine: &StateMachine<SimDir>| {
+    let oldest_kept = |machine: &StateMachine| {
         let published = machine.published();
         (0..).find(|offset| matches!(published.next(*offset, 1), Next::Entries(..)))
     };
@@ -98,9 +98,9 @@ async fn a_replay_keeps_the_same_entries_and_events_as_a_running_controller() {
     for (interval_ms, expected) in [(1, 0), (60_000, 1_500)] {
         let (mut running, mut restarted) = (machine(), machine());
         for entry in topics(2_500, interval_ms) {
-            running.apply([entry]).await.unwrap();
+            running.apply_entries([entry]).await;
         }
-        restarted.apply(topics(2_500, interval_ms)).await.unwrap();
+        restarted.apply_entries(topics(2_500, interval_ms)).await;
         let found = [&running, &restarted].map(oldest_kept);
         assert_eq!(found, [Some(expected); 2], "{interval_ms} ms");
         assert_eq!(told(&restarted).len(), 2_500);
