@@ -129,25 +129,12 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         () = signals.recv() => {}
         ended = controller.failed() => {
             // An essential task has failed, so the state in memory may no longer match the disk.
-            // Restart or exit at once. A graceful shutdown is skipped, because it would write more
-            // data to disk.
-            match ended.can_restart {
-                true => return Err(restart(&ended.what)),
-                false => bail!("{}; this controller cannot run until that is resolved", ended.what),
-            }
+            // Exit at once, because a graceful shutdown would write more data to disk.
+            bail!("{}; this controller cannot run until that is resolved", ended.what);
         }
     }
     tracing::info!(node_id, "going down");
     controller.stop().await;
     tracing::info!(node_id, "down");
     Ok(())
-}
-
-/// Re-executes this process with the same arguments. Returns only on failure.
-fn restart(why: &str) -> anyhow::Error {
-    tracing::warn!("restarting the process; the metadata directory is intact");
-    let cause = program::restart();
-    anyhow::anyhow!(
-        "{why}; the process could not be restarted ({cause}): start this controller again"
-    )
 }

@@ -1,11 +1,10 @@
-//! Process handling shared by the broker and controller programs: stop signals, exit and restart.
+//! Process handling shared by the broker and controller programs: stop signals and exit.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -84,56 +83,4 @@ pub fn exit(program: &str, result: Result<(), impl Display>) -> ExitCode {
 pub fn name() -> OsString {
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     called.file_name().unwrap_or_default().to_owned()
-}
-
-/// Executes this program again, with the same name and arguments. Returns only on failure.
-pub fn restart() -> io::Error {
-    logging::flush();
-    let mut arguments = std::env::args_os();
-    let called = arguments.next().unwrap_or_default();
-    let path = match std::env::current_exe() {
-        Ok(executable) => link_or_executable(executable, &name()),
-        Err(_) => called.clone().into(),
-    };
-    Command::new(path).arg0(called).args(arguments).exec()
-}
-
-/// Returns the path of the link `name` in the directory of `executable`, if that link points to
-/// `executable`. Otherwise returns `executable`. The link is preferred because `ps` and `pgrep`
-/// identify a process by the name of the file that was executed.
-fn link_or_executable(executable: PathBuf, name: &OsStr) -> PathBuf {
-    let link = executable.with_file_name(name);
-    match link.canonicalize() {
-        Ok(target) if target == executable => link,
-        _ => executable,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::symlink;
-
-    use super::*;
-
-    #[test]
-    fn a_restart_uses_a_link_only_if_it_leads_to_the_running_program() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = |name: &str| directory.path().canonicalize().unwrap().join(name);
-        for program in ["server", "other"] {
-            std::fs::write(path(program), b"").unwrap();
-        }
-        symlink("server", path("controller")).unwrap();
-        symlink("other", path("broker")).unwrap();
-        for (called, executed) in [
-            ("controller", "controller"),
-            ("server", "server"),
-            ("broker", "server"),
-            ("other", "server"),
-            ("missing", "server"),
-            ("", "server"),
-        ] {
-            let chosen = link_or_executable(path("server"), called.as_ref());
-            assert_eq!(chosen, path(executed), "called as {called:?}");
-        }
-    }
 }

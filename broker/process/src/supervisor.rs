@@ -20,19 +20,13 @@ const LOGGER: &str = "kuorum_transport::supervisor";
 pub struct Ended {
     /// A description of the failure.
     pub what: String,
-    /// Whether the data on disk is still consistent, so that a restarted process can continue with
-    /// the same directory.
-    pub can_restart: bool,
 }
 
 impl Ended {
     /// Creates a failure that needs an operator's attention.
     #[must_use]
     pub fn fatal(what: String) -> Self {
-        Self {
-            what,
-            can_restart: false,
-        }
+        Self { what }
     }
 }
 
@@ -79,7 +73,7 @@ impl Drop for Essential {
         } else {
             format!("the {what} has ended unexpectedly, so the process must stop")
         };
-        self.supervisor.end(Ended::fatal(ended));
+        self.supervisor.end(ended);
     }
 }
 
@@ -218,22 +212,13 @@ impl Supervisor {
     /// Logs a failure that needs an operator's attention, and signals that the process must exit.
     pub fn report(&self, what: String) {
         tracing::error!(target: LOGGER, "{what}");
-        self.end(Ended::fatal(what));
+        self.end(what);
     }
 
-    /// Logs a failure that a restart will fix, and signals that the process must exit.
-    pub fn report_transient(&self, what: String) {
-        tracing::warn!(target: LOGGER, "{what}");
-        self.end(Ended {
-            what,
-            can_restart: true,
-        });
-    }
-
-    fn end(&self, ended: Ended) {
+    fn end(&self, what: String) {
         self.inner.report.send_if_modified(|first| {
             let is_first = first.is_none();
-            first.get_or_insert(ended);
+            first.get_or_insert(Ended::fatal(what));
             is_first
         });
     }

@@ -235,7 +235,7 @@ impl<'a> World<'a> {
                 self.note(&format!("{host} has a failed disk: {why}"));
                 self.crash(machine, Exit::Process, Duration::from_secs(1));
             }
-            None if failure.can_restart => {
+            None if why == operator::DISK_REPLACED => {
                 self.note(&format!("{host} starts anew: {why}"));
                 self.crash(machine, Exit::Process, TICK);
             }

@@ -7,7 +7,7 @@ use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
 use kuorum_broker::loggers::Loggers;
 use kuorum_broker::replicas::disk_threads;
@@ -17,7 +17,7 @@ use kuorum_metadata::config_def::LogFormat;
 use kuorum_process::program::{self, StopSignals};
 use kuorum_process::{allocator, descriptors, logging};
 use kuorum_server::dev::DevNode;
-use kuorum_server::node::{Node, NodeFailure};
+use kuorum_server::node::Node;
 use kuorum_server::settings::{Host, Settings, Sources};
 use kuorum_server::{directories, health};
 use tokio::runtime::{Builder, Runtime};
@@ -234,19 +234,7 @@ fn run(plan: impl FnOnce() -> Result<(Option<DevNode>, Settings)>) -> Result<()>
         signals.recv().await;
         tracing::warn!("second signal received; exiting immediately");
     });
-    match failure {
-        // Do not restart a development node, because it would come back with different ports and an
-        // empty directory.
-        Some(NodeFailure::Controller(ended)) if ended.can_restart && dev.is_none() => {
-            tracing::warn!("restarting the process; the metadata directory is intact");
-            let cause = program::restart();
-            bail!(
-                "{}; the process could not be restarted ({cause}): start this node again",
-                ended.what
-            )
-        }
-        _ => result.inspect(|()| tracing::info!("shutdown complete")),
-    }
+    result.inspect(|()| tracing::info!("shutdown complete"))
 }
 
 fn start_logging(settings: &Settings, is_dev: bool) -> Result<Loggers> {

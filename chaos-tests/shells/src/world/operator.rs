@@ -25,6 +25,8 @@ use super::shared::Shared;
 use crate::cluster::{CLUSTER_ID, CONTROLLERS, Cluster, Machine, QUORUM_PORT, controller_host};
 
 pub(super) const HOST: &str = "operator";
+/// The failure with which the operator stops a controller, which then starts again.
+pub(super) const DISK_REPLACED: &str = "its disk is replaced";
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(2);
 
@@ -123,10 +125,7 @@ impl Operator {
             let mut node = self.cluster.node(Machine::Controller(id));
             node.replace_disk(self.cluster.random.random());
             node.format()?;
-            node.fail(Ended {
-                what: "its disk is replaced".to_owned(),
-                can_restart: true,
-            });
+            node.fail(Ended::fatal(DISK_REPLACED.to_owned()));
         }
         let directory = self.directory_id(id);
         for _ in 0..self.clock.random_below(500) {
