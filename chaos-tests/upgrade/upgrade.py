@@ -11,6 +11,7 @@ import argparse
 import gzip
 import json
 import os
+import random
 import shlex
 import shutil
 import ssl
@@ -45,7 +46,7 @@ PROTOCOLS = ("classic", "consumer")
 STORED = "store-src"
 # Frequent snapshots, so that each release has to read the other's.
 SETTINGS = (
-    "metadata.log.max.records.between.snapshots=20 "
+    "metadata.log.max.records.between.snapshots=20 metadata.log.kept.after.snapshot=0 "
     "offsets.topic.num.partitions=3 transaction.state.log.num.partitions=3"
 )
 # The clusters of --before, and their settings. The last leaves out HTTP, as Kafka's files do.
@@ -395,10 +396,39 @@ def rolling(cluster: Cluster, before: Path, setup: str, settings: str) -> None:
         load.check()
 
 
+def catch_up_from_snapshot(cluster: Cluster, programs: Path) -> None:
+    """Restarts controller 3 on `programs`, after the others have purged the entries it lacks."""
+    cluster.script(programs, "stop", "controller", "3")
+    admin, names = AdminClient(cluster.client), [f"up-large-{number}" for number in range(120)]
+    pick = random.Random(1).getrandbits
+    wait_for("an active controller", lambda: cluster.kuorum("quorum", "status").returncode == 0)
+    end = cluster.ask("quorum", "status")["log_end_offset"]
+    for name in names:
+        # Snapshots are compressed, so only random settings make this one larger than a chunk.
+        replicas = ",".join(f"{pick(30)}:{pick(30)}" for _ in range(1400))
+        config = {"leader.replication.throttled.replicas": replicas}
+        admin.create_topics([NewTopic(name, 1, 1, config=config)])[name].result(TIMEOUT)
+    wait_for("a purge", lambda: cluster.ask("quorum", "status")["log_start_offset"] > end)
+    end = cluster.ask("quorum", "status")["log_end_offset"]
+    cluster.script(programs, "start", "controller", "3")
+
+    def has_caught_up() -> bool:
+        voters = cluster.ask("quorum", "status")["voters"]
+        return all((voter["log_end_offset"] or 0) >= end for voter in voters)
+
+    wait_for("controller 3 installs the snapshot", has_caught_up)
+    snapshot = Path(cluster.env["CLUSTER_DIR"], "controller-3", "data", "snapshot")
+    expect("the snapshot has several chunks", snapshot.stat().st_size > 2**20, True)
+    for future in admin.delete_topics(names).values():
+        future.result(TIMEOUT)
+    wait_for("a healthy cluster", lambda: cluster.kuorum("status").returncode == 0)
+
+
 def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str], None]) -> None:
     after = cluster.programs
     stage("the older release")
-    cluster.roll(after, "controller")
+    catch_up_from_snapshot(cluster, after)
+    cluster.roll(after, "controller", "12")
     level = cluster.level()
     expect("kuorum.version is that of a release", level in LEVELS.values(), True)
     cluster.roll(after, "broker", "1")
@@ -415,7 +445,8 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     cluster.roll(before, "broker", "1")
     stage("one broker rolled back")
     cluster.roll(before, "broker", "23")
-    cluster.roll(before, "controller")
+    catch_up_from_snapshot(cluster, before)
+    cluster.roll(before, "controller", "12")
     stage("rolled back")
     deleted = cluster.kuorum("topics", "delete", "up-wide-before", "--yes")
     expect(f"deleting up-wide-before: {deleted.stderr}", deleted.returncode, 0)
