@@ -374,6 +374,7 @@ parity-replay: $$(PROGRAMS) ## a few of those sequences against recorded answers
 
 RELEASE_DIR ?= $(TARGET_DIR)/release-check
 STATE ?= $(RELEASE_DIR)/state.jsonl
+SAVED_STATE := chaos-tests/release/results.jsonl
 CHECKED_BUILDS := $(STATIC) chaos-build $(if $(filter arm64-check,$(or $(PARTS),arm64-check) $(KEEP)),$(ARM64_STATIC))
 # KEEP applies to the programs of this commit, so they are built even with PARTS=none.
 ONLY_TABLE := $(if $(KEEP),,$(filter none,$(PARTS)))
@@ -383,12 +384,20 @@ RELEASE_CHECK = python3 -B chaos-tests/release/release_check.py --shipped "$(STA
 DENY_CONFIG ?= deny.toml
 OPENSSL_ADVISORIES ?= https://github.com/openssl/release-metadata
 
-.PHONY: release-precheck release-check advisories
-release-precheck: $(if $(ONLY_TABLE),,chaos-build) ## the secured chaos and the soaks on the chaos build, before the shipped programs are built; takes the variables of release-check
+$(STATE):
+	@install -D -m 644 $(SAVED_STATE) "$@"
+
+.PHONY: release-precheck release-check release-save advisories
+release-precheck: $(STATE) $(if $(ONLY_TABLE),,chaos-build) ## the secured chaos and the soaks on the chaos build, before the shipped programs are built; takes the variables of release-check
 	@exec $(RELEASE_CHECK) --early $(PARTS)
 
-release-check: $(if $(ONLY_TABLE),,$(CHECKED_BUILDS)) ## the long suites, on the shipped programs where they can use them; takes hours, and resumes: PARTS="chaos soak", PARTS=none for the table, KEEP="page sim" after a fix that they do not cover, STATE=file
+release-check: $(STATE) $(if $(ONLY_TABLE),,$(CHECKED_BUILDS)) ## the long suites, on the shipped programs where they can use them; takes hours, and resumes: PARTS="chaos soak", PARTS=none for the table, KEEP="page sim" after a fix that they do not cover, STATE=file
 	@exec $(RELEASE_CHECK) $(PARTS)
+
+release-save: $(STATE) ## copy the results so far into the checkout, so that another machine can continue the check
+	@cmp -s -n "$$(wc -c <$(SAVED_STATE))" $(SAVED_STATE) "$(STATE)" || \
+		{ echo "$(SAVED_STATE) has results that $(STATE) lacks: join the two files by hand" >&2; exit 1; }
+	cp "$(STATE)" $(SAVED_STATE)
 
 # A new directory, because cargo-deny passes on its old copy of the database if a fetch fails.
 advisories: ## known vulnerabilities of the crates and of the linked OpenSSL; needs cargo-deny and the network
