@@ -20,7 +20,8 @@ use super::lease::Lease;
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
 use super::restart::Requirement;
-use super::types::{ControllerId, LogId, Raft, TypeConfig, Vote, Voter};
+use super::state_machine::Raft;
+use super::types::{ControllerId, LogId, TypeConfig, Vote, Voter};
 use super::{LogInfo, QuorumConfig};
 
 /// The election timer and pre-vote logic of one member.

@@ -81,7 +81,8 @@ use history::Comparisons;
 use links::Links;
 use restart::Requirement;
 use snapshot_transfer::Incoming;
-use types::{Entry, LogId, Metrics, MetricsReceiver, Raft};
+use state_machine::Raft;
+use types::{Entry, LogId, Metrics, MetricsReceiver};
 use write_times::WriteTimes;
 
 /// Names of openraft's tasks, used in failure reports.

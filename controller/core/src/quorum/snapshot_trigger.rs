@@ -10,7 +10,7 @@ use std::time::Duration;
 use kuorum_transport::Clock;
 
 use super::Published;
-use super::types::Raft;
+use super::state_machine::Raft;
 
 /// A snapshot is requested once this many metadata records have been applied since the last one.
 /// That is about 20 MB of log, which is Kafka's default amount between snapshots.

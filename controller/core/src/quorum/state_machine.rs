@@ -269,6 +269,8 @@ impl Published {
     }
 }
 
+pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
 /// The state machine that openraft drives.
 pub struct StateMachine {
     image: MetadataImage,

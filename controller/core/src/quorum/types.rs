@@ -10,8 +10,6 @@ use kuorum_protocol::DirectoryId;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
-use super::StateMachine;
-
 openraft::declare_raft_types!(
     /// The types of the controllers' Raft.
     pub TypeConfig:
@@ -34,7 +32,6 @@ pub(crate) type Membership = alias::MembershipOf<TypeConfig>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Bytes>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 pub(crate) type MetricsReceiver = alias::WatchReceiverOf<TypeConfig, Metrics>;
 

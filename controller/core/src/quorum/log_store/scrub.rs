@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::{Job, LOG_DIRECTORY, LogStore, State};
 use crate::quorum::file::{DURABLE, INITIAL_USERS, PURGED, SNAPSHOT, STANDALONE, VOTE};
-use crate::quorum::state_machine::last_in_snapshot;
-use crate::quorum::types::{LogId, Raft, Vote};
+use crate::quorum::state_machine::{Raft, last_in_snapshot};
+use crate::quorum::types::{LogId, Vote};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Lengthens the interval by this multiple of a check's duration, which limits its load.
