@@ -38,8 +38,8 @@ These requests behave in a way that is specific to Kuorum:
 - **Metadata, DescribeTopicPartitions, DescribeConfigs** wait up to five seconds if the broker is still
   creating the logs of a requested topic. As with Kafka, a broker whose metadata does not have the topic
   yet reports the topic as unknown.
-- **Produce** recognises [late retries](exactly-once.md#retries-and-sequences) of batches that an
-  earlier leader stored, even if those batches are older than the producer's last five batches.
+- **Produce** recognises [late retries](exactly-once.md#retries-and-sequences) of a producer's last ten
+  batches, and of batches that an earlier leader stored. Kafka recognises only the last five.
 - **ListOffsets, Fetch**: if a client that is not a broker sends a replica id, ListOffsets treats the
   client as a consumer, and Fetch refuses the request.
 - **AlterReplicaLogDirs** chooses the directory of a replica that the broker does not have yet. Moving

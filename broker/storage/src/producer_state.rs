@@ -6,7 +6,7 @@
 //! truncation reloads the state rather than patching it. Producers expire by local append time,
 //! never by record timestamps.
 
-mod inherited;
+mod older;
 pub(crate) mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +16,7 @@ use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd, forgets_prod
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::error::AppendError;
-use crate::producer_state::inherited::InheritedBatches;
+use crate::producer_state::older::OlderBatches;
 use crate::producer_state::transactions::{EndedTransaction, Transactions};
 
 /// The number of batches kept per producer, which matches how many it may have in flight.
@@ -67,10 +67,10 @@ pub struct Producer {
     pub open_transaction: Option<Offset>,
     /// The producer's last batches, oldest first.
     pub batches: VecDeque<ProducedBatch>,
-    inherited: InheritedBatches,
+    older: OlderBatches,
 }
 
-/// The comparison ignores the fields `last_append` and `inherited`. Both depend on the broker's
+/// The comparison ignores the fields `last_append` and `older`. Both depend on the broker's
 /// local time, so they differ between replicas.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
@@ -82,7 +82,7 @@ impl PartialEq for Producer {
             last_append: _,
             open_transaction,
             batches,
-            inherited: _,
+            older: _,
         } = self;
         *epoch == other.epoch
             && *marked == other.marked
@@ -105,7 +105,7 @@ impl Producer {
             last_append: Timestamp::NONE,
             open_transaction: None,
             batches: VecDeque::new(),
-            inherited: InheritedBatches::default(),
+            older: OlderBatches::default(),
         }
     }
 
@@ -117,8 +117,8 @@ impl Producer {
     /// If `batch` is a retry of one of the producer's cached batches, returns that cached batch.
     fn original_of(&self, batch: &BatchView<'_>) -> Option<&ProducedBatch> {
         let sequences = (batch.base_sequence(), batch.last_sequence());
-        let inherited = self.inherited.candidates(batch, self.last_sequence()?);
-        let mut remembered = self.batches.iter().chain(inherited);
+        let older = self.older.candidates(batch, self.last_sequence()?);
+        let mut remembered = self.batches.iter().chain(older);
         remembered
             .find(|it| (it.first_sequence, it.last_sequence) == sequences)
             .filter(|it| !batch.is_transactional() || self.is_in_open_transaction(it))
@@ -348,7 +348,7 @@ impl ProducerStates {
             producer.epoch = epoch;
             producer.marked = false;
             producer.batches.clear();
-            producer.inherited = InheritedBatches::default();
+            producer.older = OlderBatches::default();
         }
         producer.last_timestamp = batch.max_timestamp();
         producer.last_append = appended;
@@ -362,8 +362,8 @@ impl ProducerStates {
             producer.open_transaction = Some(batch.base_offset());
             self.transactions.begin(id, batch.base_offset());
         }
-        let inherited = &mut producer.inherited;
-        inherited.on_append(batch.leader_epoch(), &producer.batches, appended);
+        let older = &mut producer.older;
+        older.on_append(batch.leader_epoch(), &producer.batches, appended);
         if producer.batches.len() == REMEMBERED_BATCHES {
             producer.batches.pop_front();
         }
@@ -380,7 +380,7 @@ impl ProducerStates {
     /// transaction.
     pub fn expire(&mut self, wall: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, producer| {
-            producer.inherited.expire(wall);
+            producer.older.expire(producer.last_append, wall);
             producer.open_transaction.is_some()
                 || wall.0.saturating_sub(producer.last_append.0) < expiration_ms
         });

@@ -449,24 +449,24 @@ fn the_raft_log_wants_the_very_next_offset() {
 fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() {
     let dir = SimDir::new(1);
     let mut log = fresh(&dir);
-    for at in 0..6 {
+    for at in 0..11 {
         append(&mut log, produced(9, 0, at * 2, 2));
     }
-    // Retrying one of the last five batches is a duplicate, the sixth is too old, and a sequence
+    // Retrying one of the last ten batches is a duplicate, the eleventh is too old, and a sequence
     // gap is rejected.
     let retry = append(&mut log, produced(9, 0, 4, 2));
     assert!(retry.duplicate && retry.first_offset == Offset(4) && retry.last_offset == Offset(5));
-    for sequence in [0, 14] {
+    for sequence in [0, 24] {
         let error = log.append_as_leader(&mut produced(9, 0, sequence, 2), EPOCH, now(1));
         assert!(matches!(
             error,
             Err(AppendError::OutOfOrderSequence {
-                expected: Sequence(12),
+                expected: Sequence(22),
                 ..
             })
         ));
     }
-    assert_eq!(log.end_offset(), Offset(12));
+    assert_eq!(log.end_offset(), Offset(22));
     // Other data rolls the log, and then all segments but the last are deleted.
     for _ in 0..40 {
         append(&mut log, plain(1, 200, 1));
@@ -486,8 +486,8 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     let (mut log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption, None);
     assert_eq!(*log.producers(), expected);
-    assert!(append(&mut log, produced(9, 0, 10, 2)).duplicate);
-    assert!(!append(&mut log, produced(9, 0, 12, 2)).duplicate);
+    assert!(append(&mut log, produced(9, 0, 20, 2)).duplicate);
+    assert!(!append(&mut log, produced(9, 0, 22, 2)).duplicate);
 }
 
 /// The records may be old events or replayed data, so their timestamps do not show when they were

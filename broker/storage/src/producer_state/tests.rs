@@ -94,16 +94,21 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
             ],
         ),
         (
-            "the sixth is too old",
+            "a batch that timed out is retried twice, and four batches follow each attempt",
             &[
                 (0, 0, 1, "0"),
                 (0, 1, 1, "1"),
                 (0, 2, 1, "2"),
                 (0, 3, 1, "3"),
                 (0, 4, 1, "4"),
+                (0, 0, 1, "dup 0"),
                 (0, 5, 1, "5"),
-                (0, 0, 1, "45 6"),
-                (0, 1, 1, "dup 1"),
+                (0, 6, 1, "6"),
+                (0, 7, 1, "7"),
+                (0, 8, 1, "8"),
+                (0, 0, 1, "dup 0"),
+                (0, 0, 2, "45 9"),
+                (0, 9, 1, "9"),
             ],
         ),
         (
@@ -164,6 +169,10 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     }
 }
 
+/// Arguments of [`under_leaders`] after which the first batch is remembered only as one of the last
+/// ten, or only as an earlier leader's.
+const OLDER_FIRST_BATCH: [&[i32]; 2] = [&[7], &[1, 11]];
+
 /// Writes single-record batches under a series of leaders. `counts` has the number of batches for
 /// each leader. Each batch's offset equals its sequence number.
 fn under_leaders(counts: &[i32], transactional: bool) -> Story {
@@ -182,16 +191,16 @@ fn under_leaders(counts: &[i32], transactional: bool) -> Story {
 }
 
 #[test]
-fn the_last_five_batches_under_each_recent_leader_are_duplicates() {
+fn the_last_ten_batches_under_each_recent_leader_are_duplicates() {
     // Each case is `(counts, expected)`:
     // - `counts`: the number of batches written under each successive leader.
     // - `expected`: the sequence numbers whose retries are no longer recognised as duplicates.
     let cases: [(&[i32], &[i32]); 5] = [
-        (&[7], &[0, 1]),
-        (&[7, 7], &[0, 1, 7, 8]),
-        (&[5, 1, 1, 1, 1, 1, 6], &[10]),
-        (&[5, 5, 5, 5, 5], &[]),
-        (&[5, 5, 5, 5, 5, 5], &[0, 1, 2, 3, 4]),
+        (&[12], &[0, 1]),
+        (&[12, 12], &[0, 1, 12, 13]),
+        (&[10, 1, 1, 1, 1, 1, 11], &[15]),
+        (&[10, 10, 10, 10, 10], &[]),
+        (&[3, 10, 10, 10, 10, 10], &[0, 1, 2]),
     ];
     for (counts, expected) in cases {
         for transactional in [false, true] {
@@ -205,31 +214,46 @@ fn the_last_five_batches_under_each_recent_leader_are_duplicates() {
 }
 
 #[test]
-fn an_earlier_leaders_batch_ends_with_its_transaction_its_epoch_or_its_time() {
-    let mut story = under_leaders(&[1, 6], true);
-    story.marker(0);
-    assert_eq!(story.produce(0, 0, 1, true), "59");
+fn an_older_batch_ends_with_its_transaction_its_epoch_or_its_time() {
+    for counts in OLDER_FIRST_BATCH {
+        let end: i32 = counts.iter().sum();
+        let mut story = under_leaders(counts, true);
+        story.marker(0);
+        assert_eq!(story.produce(0, 0, 1, true), "59");
 
-    let mut story = under_leaders(&[1, 6], false);
-    assert_eq!(story.produce(1, 0, 2, false), "7");
-    assert_eq!(story.produce(1, 0, 1, false), "45 2");
+        let mut story = under_leaders(counts, false);
+        assert_eq!(story.produce(1, 0, 2, false), end.to_string());
+        assert_eq!(story.produce(1, 0, 1, false), "45 2");
 
-    let mut story = under_leaders(&[1, 6], false);
-    let deadline = story.clock.0 + inherited::RETENTION_MS;
-    for (now, expected) in [(deadline - 1, "dup 0"), (deadline, "45 7")] {
-        story.states.expire(Timestamp(now), i64::MAX);
-        assert_eq!(story.produce(0, 0, 1, false), expected);
+        let mut story = under_leaders(counts, false);
+        let deadline = story.clock.0 + older::RETENTION_MS;
+        story.states.expire(Timestamp(deadline - 1), i64::MAX);
+        assert_eq!(story.produce(0, 0, 1, false), "dup 0");
+        story.states.expire(Timestamp(deadline), i64::MAX);
+        assert_eq!(story.produce(0, 0, 1, false), format!("45 {end}"));
     }
 }
 
 #[test]
-fn a_wrapped_sequence_is_no_retry_of_an_earlier_leaders_batch() {
-    let mut story = under_leaders(&[1, 6], false);
-    let last = Story::batch(0, i32::MAX, 1, false);
-    story
-        .states
-        .apply(&BatchView::parse(&last).unwrap(), story.clock);
-    assert_eq!(story.produce(0, 0, 1, false), "7");
+fn a_busy_producer_keeps_its_last_ten_batches_long_after_a_change_of_leader() {
+    let mut story = under_leaders(&[6], false);
+    story.clock.0 += older::RETENTION_MS;
+    assert_eq!(story.produce(0, 6, 1, false), "6");
+    story.states.expire(story.clock, i64::MAX);
+    assert_eq!(story.produce(0, 0, 1, false), "dup 0");
+}
+
+#[test]
+fn a_wrapped_sequence_is_no_retry_of_an_older_batch() {
+    for counts in OLDER_FIRST_BATCH {
+        let mut story = under_leaders(counts, false);
+        let last = Story::batch(0, i32::MAX, 1, false);
+        story
+            .states
+            .apply(&BatchView::parse(&last).unwrap(), story.clock);
+        let end = story.end.to_string();
+        assert_eq!(story.produce(0, 0, 1, false), end);
+    }
 }
 
 #[test]
