@@ -169,7 +169,9 @@ def _():
         {p: 75 for p in range(PARTITIONS)},
         "committed offsets",
     )
-    admin.delete_groups([GROUP])
+    # This client returns errors instead of raising them.
+    described = admin.describe_groups([GROUP])
+    equal(admin.delete_groups([GROUP]), {GROUP: "OK"}, f"the deletion of {described}")
     assert GROUP not in repr(admin.list_groups())
 
 
