@@ -2,7 +2,7 @@
 //!
 //! The Java client limits its requests in flight to each broker. It does not limit how far it gets
 //! ahead of its oldest unacknowledged batch, so it can retry a batch that has dropped out of the
-//! log's usual cache of five batches per producer:
+//! five batches that `Producer::batches` holds:
 //!
 //! - With slow replication, a batch times out while the four behind it are acknowledged. The client
 //!   retries that batch and sends four new ones. If it then loses the connection, it retries a
@@ -26,21 +26,21 @@ const MAX_INHERITED: usize = 4 * 2 * REMEMBERED_BATCHES;
 /// leader. Clients stop retrying a batch after two to five minutes.
 pub(super) const RETENTION_MS: i64 = 15 * 60 * 1000;
 
-/// Together with the usual cache, one producer's last ten batches in each recent leader epoch.
+/// Extends `Producer::batches` to the producer's last ten batches in each recent leader epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OlderBatches {
     /// The leader epoch of the producer's last batch, and when the producer's first batch in that
     /// epoch arrived.
     current: Option<(LeaderEpoch, Timestamp)>,
-    /// The last five batches that dropped out of the usual cache, oldest first.
+    /// The last five batches that were evicted from `Producer::batches`, oldest first.
     evicted: VecDeque<ProducedBatch>,
     /// The last batches of earlier leader epochs, oldest first.
     inherited: Vec<ProducedBatch>,
 }
 
 impl OlderBatches {
-    /// Call this before adding a batch of leader epoch `epoch` to `latest`, which is the producer's
-    /// usual cache.
+    /// Call this before adding a batch of leader epoch `epoch` to `latest`, which is
+    /// `Producer::batches`.
     #[cfg_attr(feature = "mutations", without(EarlierLeadersBatchesForgotten => ()))]
     pub(super) fn on_append(
         &mut self,

@@ -169,8 +169,8 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     }
 }
 
-/// Arguments of [`under_leaders`] after which the first batch is remembered only as one of the last
-/// ten, or only as an earlier leader's.
+/// Batch counts per leader that leave sequence 0 outside the last five batches. In the first case
+/// it is still among the last ten. In the second, it is remembered because of the leader change.
 const OLDER_FIRST_BATCH: [&[i32]; 2] = [&[7], &[1, 11]];
 
 /// Writes single-record batches under a series of leaders. `counts` has the number of batches for
