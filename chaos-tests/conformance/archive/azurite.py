@@ -77,7 +77,8 @@ class Azurite(Bucket):
     def signed(self, request: Request) -> Request:
         headers = request.headers | {"x-ms-date": formatdate(usegmt=True)}
         headers["x-ms-version"] = "2023-11-03"
-        values = headers | {"content-length": str(len(request.body) or "")}
+        # Azure signs an empty Date if the request also has x-ms-date.
+        values = headers | {"content-length": str(len(request.body) or ""), "date": ""}
         path, _, query = request.target.partition("?")
         lines = [
             request.method,
