@@ -32,12 +32,12 @@ async fn kill_the_leader(lab: &Lab) -> Result<()> {
     for round in 1..=5 {
         lab.flow(&stream, RATE / 2).await?;
         let leader = lab.leader(TOPIC).await?;
-        // Followers whose disks take their time are behind: what the leader has, they need not have
-        // yet.
+        // Slow writes make the followers lack records that the leader has. Slow syncs alone would
+        // not, because a streaming follower goes on appending while it syncs.
         for broker in 1..=3 {
             let delay = if broker == leader { 0 } else { 60 };
-            let effect = format!("delay={delay}");
-            lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
+            let faults = format!("write {TOPIC} delay={delay}\nsync * delay={delay}\n");
+            lab.faults.disk(Process::Broker(broker), &faults)?;
         }
         lab.flow(&stream, RATE / 2).await?;
         let killed = Instant::now();
