@@ -134,6 +134,7 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
 
 async fn lose_a_broker(lab: &Lab) -> Result<()> {
     set_delay(lab, DELAY)?;
+    let earlier_moves = moves_started(lab).await?;
     let died = Instant::now();
     lab.faults.separate(4)?;
     until_fenced(lab, 1).await?;
@@ -143,7 +144,7 @@ async fn lose_a_broker(lab: &Lab) -> Result<()> {
         // The kernel now delivers the heartbeat that the broker sent while it was cut off.
         lab.faults.join(4)?;
     }
-    until_replaced(lab, 4, died).await?;
+    until_replaced(lab, 4, died, earlier_moves).await?;
     ensure!(
         times_unfenced(lab, 4).await? == unfenced,
         "broker 4 was unfenced after its death"
@@ -173,9 +174,10 @@ async fn rack_returns(lab: &Lab) -> Result<()> {
     lab.flow(&stream, RATE).await?;
 
     set_delay(lab, DELAY)?;
+    let earlier_moves = moves_started(lab).await?;
     let died = Instant::now();
     lab.faults.kill(Process::Broker(3))?;
-    until_replaced(lab, 3, died).await?;
+    until_replaced(lab, 3, died, earlier_moves).await?;
     lab.until("health notes the reduced spread", async || {
         let notes = lab.admin.health().await?.notes;
         Ok(notes.iter().any(|it| it.code == "REPLICAS_NOT_SPREAD"))
@@ -203,18 +205,24 @@ async fn rack_returns(lab: &Lab) -> Result<()> {
     lab.ensure_no_failed_write()
 }
 
-/// Waits until broker `id` has no replicas. That must take at least [`DELAY`] from when it `died`.
-async fn until_replaced(lab: &Lab, id: i32, died: Instant) -> Result<()> {
+/// Waits until broker `id` has no replicas. No move may start within [`DELAY`] from when it `died`.
+/// The moves' end would prove nothing, because the copying alone can take longer than the delay.
+async fn until_replaced(lab: &Lab, id: i32, died: Instant, earlier_moves: usize) -> Result<()> {
+    lab.until("a replica is being moved", async || {
+        Ok(moves_started(lab).await? > earlier_moves)
+    })
+    .await?;
+    let waited = died.elapsed();
+    ensure!(
+        waited >= DELAY,
+        "replicas began to move only {waited:?} after broker {id} died"
+    );
     lab.until(&format!("broker {id} has no replicas"), async || {
         let brokers = lab.admin.brokers().await?;
         Ok(brokers.iter().any(|it| it.id == id && it.replicas == 0))
     })
     .await?;
     let took = died.elapsed();
-    ensure!(
-        took >= DELAY,
-        "broker {id} was replaced after only {took:?}"
-    );
     lab.step(format!(
         "the cluster has healed {took:.1?} after broker {id} died"
     ));
