@@ -16,8 +16,8 @@ const RATE: u64 = 500;
 /// The `balancer.replace.after.ms` while the scenario waits for it to pass. Otherwise the default
 /// applies, so that a slow restart on a busy machine does not count as a loss.
 ///
-/// The balancer caches partition sizes for ten seconds, and moves no partition whose size is
-/// unknown. That wait for a new topic's sizes would be mistaken for a shorter delay.
+/// It must exceed the ten seconds that the balancer may need to learn a new topic's sizes.
+/// Otherwise a balancer that ignores the setting could still start late enough to pass.
 const DELAY: Duration = Duration::from_secs(15);
 
 pub(super) const SELF_HEALING: Scenario = Scenario {
@@ -209,7 +209,7 @@ async fn rack_returns(lab: &Lab) -> Result<()> {
 }
 
 /// Waits until broker `id` has no replicas. No move may start within [`DELAY`] from when it `died`.
-/// The moves' end would prove nothing, because slow copying can outlast the delay.
+/// The start is checked because a move that starts too early can still finish after the delay.
 async fn until_replaced(lab: &Lab, id: i32, died: Instant, earlier_moves: usize) -> Result<()> {
     lab.until("a replica is being moved", async || {
         Ok(moves_started(lab).await? > earlier_moves)
