@@ -20,8 +20,8 @@ use crate::tls::Certificates;
 /// How long in-flight requests may take to complete after the listeners close.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// How long listeners stay closed while every broker, including this one, is fenced.
-const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long listeners stay closed while this broker has joined the cluster but is still fenced.
+const UNFENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long resolving one name in `max.connections.per.ip.overrides` may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,9 +108,9 @@ fn warn_if_unencrypted(listener: &ListenerConfig) {
     }
 }
 
-/// Serves a listener, but only once the broker has joined the cluster. Before that, the broker
-/// lacks the metadata and would report existing topics and users as unknown. Clients that connect
-/// earlier wait in the socket's accept queue.
+/// Serves a listener, but only once the broker has joined the cluster and is unfenced. Before it
+/// has joined, the broker lacks the metadata and would report existing topics and users as unknown.
+/// Clients that connect earlier wait in the socket's accept queue.
 async fn serve<L: Accepting>(
     services: Arc<BrokerServices>,
     socket: L,
@@ -121,10 +121,11 @@ async fn serve<L: Accepting>(
     let ready = async {
         let metadata = &services.metadata;
         cluster::joined(&services.membership, metadata).await;
-        // librdkafka's admin requests time out after a first response that lists no broker.
+        // A fenced broker omits itself from its Metadata responses. librdkafka then fails its other
+        // requests on that connection, which aborts a transaction that is sending its offsets.
         let mut offset = metadata.subscribe();
-        let has_broker = offset.wait_for(|_| metadata.image().brokers().any(|it| !it.fenced));
-        drop(tokio::time::timeout(FIRST_BROKER_TIMEOUT, has_broker).await);
+        let unfenced = offset.wait_for(|_| metadata.image().is_active(services.membership.id));
+        drop(tokio::time::timeout(UNFENCE_TIMEOUT, unfenced).await);
     };
     tokio::select! {
         () = shutdown.cancelled() => return,
