@@ -1,4 +1,4 @@
-//! How soon a whole cluster has new leaders, and whom it fences on the way.
+//! How soon a whole cluster has new leaders, whom it fences on the way, and how a broker returns.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -9,13 +9,15 @@ use anyhow::{Result, ensure};
 use kuorum_client::{
     Consumer, DefaultPartitioner, Producer, ProducerConfig, ProducerRecord, StartAt, TopicPartition,
 };
+use kuorum_protocol::messages::metadata::MetadataRequest;
+use kuorum_transport::Dialing;
 use tokio::time::{Instant, sleep};
 
 use super::lab::{BASELINE_AGE, Baseline, Lab};
 use super::role::Role;
 use super::setup::{MACHINES, simulate};
 use super::workload::{MAX_PAUSE, PAYMENTS, POLL, consumer_config};
-use crate::cluster::{CLIENT_HOST, Machine, SyncTime, bootstrap};
+use crate::cluster::{CLIENT_HOST, CLIENT_PORT, Machine, SyncTime, bootstrap};
 use crate::firewall::Rule;
 
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +110,32 @@ async fn isolate_an_idle_leader(lab: &Lab) -> Result<()> {
         );
     }
     Ok(())
+}
+
+#[test]
+fn a_restarted_broker_lists_itself_in_its_first_response() {
+    let baseline = baseline();
+    simulate(2, BASELINE_AGE, async move |cluster| {
+        let lab = Lab::resume(cluster, &baseline).await?;
+        let (broker, network) = (Machine::Broker(1), lab.cluster.client_network());
+        lab.cluster.stop(broker).await?;
+        lab.cluster.start(&[broker]);
+
+        let address = format!("{}:{CLIENT_PORT}", broker.host());
+        let deadline = Instant::now() + MAX_PAUSE;
+        let connection = loop {
+            match network.dial(&address, None, deadline).await {
+                Err(_) if Instant::now() < deadline => sleep(ms(1)).await,
+                dialed => break dialed?,
+            }
+        };
+        let request = MetadataRequest::default();
+        let response = connection.call(12, &request, deadline).await?;
+        let listed = Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id));
+        ensure!(listed == [1, 2, 3], "the response lists {listed:?}");
+        Ok(())
+    })
+    .unwrap_or_else(|error| panic!("{error:#}"));
 }
 
 #[cfg(feature = "mutations")]
