@@ -57,6 +57,25 @@ async fn after_a_restart_health_reports_only_the_brokers_that_stay_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_that_has_not_replayed_its_log_reports_only_the_quorum() {
+    let mut cluster = Cluster::start(3).await;
+    let epoch = cluster.join(1).await;
+    cluster.caught_up(epoch.0).await;
+    for id in 1..=3 {
+        cluster.stop_one(id).await;
+    }
+    cluster.start_one(1).await;
+
+    let url = cluster.admin_url(1, "/api/v1/cluster/health");
+    let response = cluster.client.get(url).send().await.unwrap();
+    let health: Health = response.json().await.unwrap();
+    let mut codes = Vec::from_iter(health.reasons.iter().map(|reason| reason.code.as_str()));
+    codes.sort_unstable();
+    assert_eq!(codes, ["CONTROLLERS_UNREACHABLE", "NO_ACTIVE_CONTROLLER"]);
+    assert!(!health.healthy);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_of_another_quorum_is_refused_and_reported() {
     let cluster = Cluster::start(1).await;
     cluster.active().await;

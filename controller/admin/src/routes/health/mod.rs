@@ -71,7 +71,7 @@ struct Context<'a> {
     brokers: &'a HealthReports,
 }
 
-/// The health checks that need only the `Context`, and send no requests of their own.
+/// The health checks that need current metadata, and send no requests of their own.
 const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     archive::check,
     broker_links::check,
@@ -82,7 +82,6 @@ const CHECKS: &[fn(&Context<'_>) -> Vec<Finding>] = &[
     damaged_logs::check,
     groups::check,
     listeners::check,
-    machines::check,
     metadata::check,
     mirrors::check,
     notes::check,
@@ -126,6 +125,9 @@ async fn examine(admin: &Admin) -> Vec<Finding> {
 }
 
 async fn run_checks(admin: &Admin) -> Vec<Finding> {
+    // Until a leader contacts it, a restarted controller has only its last snapshot. The problems
+    // in that snapshot may have ended long ago, so they are not reported.
+    let has_metadata = admin.active.may_decide() || admin.quorum.has_replayed();
     let image = &*admin.quorum.image();
     let (voters, mut brokers, controllers, (of_partitions, unexamined), balancer) = tokio::join!(
         Box::pin(voters::check(admin)),
@@ -143,7 +145,7 @@ async fn run_checks(admin: &Admin) -> Vec<Finding> {
     }
     let silent = voters.iter().filter(|voter| !voter.responds());
     let mut findings = quorum::findings(
-        admin.active.may_decide(),
+        has_metadata && admin.active.may_decide(),
         admin.quorum.is_initialised(),
         voters.len(),
         silent.map(voters::Checked::item).collect(),
@@ -161,13 +163,16 @@ async fn run_checks(admin: &Admin) -> Vec<Finding> {
             image,
             brokers: &brokers,
         };
-        findings.extend(CHECKS.iter().flat_map(|check| check(&cx)));
-        findings.extend(of_partitions.into_iter().chain(balancer));
+        if has_metadata {
+            findings.extend(CHECKS.iter().flat_map(|check| check(&cx)));
+            findings.extend(of_partitions.into_iter().chain(balancer));
+            let voter_racks = Vec::from_iter(voters.iter().map(voters::Checked::rack));
+            findings.push(racks::notes::voters_in_one_rack(image, &voter_racks));
+        }
+        findings.extend(machines::check(&cx));
         findings.extend(security::check(&cx, controllers));
         findings.extend(disks::findings(&admin.active.impairments(), &voters));
         findings.extend(voters::note(&admin.quorum.status()));
-        let voter_racks = Vec::from_iter(voters.iter().map(voters::Checked::rack));
-        findings.push(racks::notes::voters_in_one_rack(image, &voter_racks));
     }
     findings
 }
