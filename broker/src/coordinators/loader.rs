@@ -12,6 +12,7 @@ use kuorum_protocol::record::{DecompressLimit, EndMarker, Record, RecordsReader,
 use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{LeaderEpoch, Now, Offset, ProducerId};
 use kuorum_transport::Clock;
+use kuorum_transport::coop::yield_now;
 use tracing::warn;
 
 use super::Coordinated;
@@ -46,7 +47,7 @@ pub(super) async fn load<C: Coordinated>(
             Ok(Read::Records(after, written)) => {
                 written_end = written.unwrap_or(written_end);
                 next = after;
-                tokio::task::yield_now().await;
+                yield_now().await;
             }
             Ok(Read::End) => return Some((shard, written_end)),
             Ok(Read::NotCommitted) => tokio::time::sleep(POLL_INTERVAL).await,

@@ -10,7 +10,7 @@ use kuorum_partition::replica_set::Key;
 use kuorum_protocol::LeaderEpoch;
 use kuorum_replication::hold::OUTAGE_WAIT;
 use kuorum_transport::Clock;
-use tokio::task::coop::consume_budget;
+use kuorum_transport::coop::consume_budget;
 use tracing::warn;
 
 use super::replica_manager::ReplicaManager;

@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
+use kuorum_transport::coop::consume_budget;
 use kuorum_transport::{CallError, Clock};
-use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::info;
 

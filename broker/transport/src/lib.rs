@@ -13,6 +13,7 @@ pub mod backoff;
 mod broker_dialer;
 pub mod clock;
 pub mod connection;
+pub mod coop;
 mod external;
 pub mod framed;
 #[cfg(feature = "http")]

@@ -15,7 +15,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchView, batches};
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 use kuorum_storage::{EndedTransaction, ReadPlan};
-use tokio::task::coop::consume_budget;
+use kuorum_transport::coop::consume_budget;
 use tokio::time::{Instant, sleep};
 use tracing::error;
 

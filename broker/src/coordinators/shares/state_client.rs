@@ -20,6 +20,7 @@ use kuorum_protocol::messages::read_share_group_state::ReadShareGroupStateReques
 use kuorum_protocol::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
 use kuorum_protocol::messages::write_share_group_state::WriteShareGroupStateRequest;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use kuorum_transport::coop::yield_now;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tracing::{debug, warn};
@@ -231,7 +232,7 @@ impl StateClient {
             .entry(destination.clone())
             .or_default()
             .push(call);
-        tokio::task::yield_now().await;
+        yield_now().await;
         let (requests, tokens): (Vec<_>, Vec<_>) = self.take_batch(destination).into_iter().unzip();
         if !requests.is_empty() {
             let message = Q::pack(&requests);

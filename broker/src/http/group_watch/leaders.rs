@@ -15,6 +15,7 @@ use kuorum_metadata::rpc::internal::PATH_OFFSETS;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
+use kuorum_transport::coop::yield_now;
 use kuorum_transport::http::client::{Client, MIN_REQUEST_TIMEOUT, read_body};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -291,7 +292,7 @@ impl Leaders {
                 }
                 places.push(Some(place));
             }
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
         self.backlogs.count(pending, &self.clock).await;
         for (at, key, until) in awaited {

@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 use kuorum_metadata::rpc::inspection::{RetentionCount, RetentionLimits};
 use kuorum_protocol::Timestamp;
 use kuorum_replication::archive::Retention;
+use kuorum_transport::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use super::batches::ARCHIVE_TIMEOUT;
@@ -35,7 +36,7 @@ pub(super) async fn count(services: &BrokerServices, topics: &[RetentionLimits])
         total.records += count.records;
         total.bytes += count.bytes;
         total.total_bytes += count.total_bytes;
-        tokio::task::coop::consume_budget().await;
+        consume_budget().await;
     }
     total
 }

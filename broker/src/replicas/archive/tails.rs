@@ -10,6 +10,7 @@ use kuorum_metadata::archive::TailRange;
 use kuorum_metadata::rpc::archive_points::{UploadedPartition, WantedPartition};
 use kuorum_protocol::Offset;
 use kuorum_protocol::record::batches;
+use kuorum_transport::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::cut::{Cut, LEADER_CHANGED, PartitionCut};
@@ -51,7 +52,7 @@ impl Cut {
             if let Err(cause) = self.check(wanted).await {
                 self.unless_deleted(wanted, &cause).await?;
             }
-            tokio::task::consume_budget().await;
+            consume_budget().await;
         }
         // Deletions wait only briefly, so begin with the partitions that have had some.
         wanted.sort_by_cached_key(|it| {
@@ -68,7 +69,7 @@ impl Cut {
                 Err(Failure::Partition(cause)) => self.unless_deleted(wanted, &cause).await?,
                 Err(Failure::Store(error)) => return Err(error.to_string()),
             }
-            tokio::task::consume_budget().await;
+            consume_budget().await;
         }
         // Everything is read, so deletions need not wait for the store.
         drop(self);

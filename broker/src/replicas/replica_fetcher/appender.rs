@@ -13,11 +13,13 @@ use bytes::Bytes;
 use kuorum_partition::replica_set::Key;
 use kuorum_process::Supervisor;
 use kuorum_protocol::DirectoryId;
+use kuorum_transport::coop::yield_now;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::FETCHER;
 use super::response::{FetchedPartition, ResponseHandler};
+use crate::replicas::disk_threads::run_blocking;
 
 /// One fetcher's appends that have not finished.
 #[derive(Clone, Debug, Default)]
@@ -69,10 +71,12 @@ impl Appender {
             supervisor.spawn_finite(FETCHER, async move {
                 while let Some(arrived) = appender.take(directory) {
                     let keys: Vec<_> = arrived.iter().map(|(hosted, ..)| hosted.key()).collect();
-                    handler.take_partitions(arrived, false);
+                    // An append wakes the fetcher onto this worker. If the next append blocked the
+                    // worker, the fetcher could not serve the other directories.
+                    run_blocking(|| handler.take_partitions(arrived, false));
                     appender.finish(keys);
                     wake.notify_one();
-                    tokio::task::yield_now().await;
+                    yield_now().await;
                 }
             });
         }

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use kuorum_metadata::rpc::condition::{DiskOrders, HangVerdict, SyncStatus};
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::{AnyDir, Dir};
+use kuorum_transport::coop::consume_budget;
 use tokio::task::JoinHandle;
-use tokio::task::coop::consume_budget;
 use tracing::{error, info};
 
 use super::ReplicaManager;

@@ -140,7 +140,7 @@ async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
         // Yield to the runtime before doing the handshake's CPU-heavy work, so that established
         // connections run first. Hold the permit while yielding, so that the semaphore still limits
         // how many handshakes are ready to run.
-        tokio::task::yield_now().await;
+        crate::coop::yield_now().await;
         if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
             return output;
         }

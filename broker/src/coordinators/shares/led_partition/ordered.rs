@@ -10,7 +10,7 @@ use kuorum_coordinator::share::partition::{Acquired, Isolation};
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::HEADER_SIZE;
-use tokio::task::coop::consume_budget;
+use kuorum_transport::coop::consume_budget;
 use tokio::time::{Instant, timeout};
 
 use super::LedPartition;
