@@ -1,20 +1,21 @@
 //! Cooperative yielding for tasks whose runtime workers can block on a disk.
 //!
-//! Tokio keeps a task that yields in a list of its worker, from which no other worker can steal. If
-//! that worker next runs a task that blocks, the yielded task waits for as long. The functions here
-//! also set a timer, so that any worker can resume the task.
+//! When a task yields, only the Tokio worker that ran it can resume it. If that worker next blocks
+//! on a disk, the task stalls until the disk responds. The functions here also set a timer, so that
+//! any worker can resume the task.
 
 use std::time::Duration;
 
 use tokio::task::coop;
 use tokio::time::timeout;
 
-/// How long a task that has yielded waits for its own worker.
+/// The delay after which the timer resumes a yielded task, if its worker has not.
 const MAX_YIELD: Duration = Duration::from_millis(100);
 
 /// Like [`tokio::task::yield_now`], but resumes even if this worker blocks.
 pub async fn yield_now() {
-    // A task without budget could not register the timer.
+    // Tokio does not register a timer for a task that has used up its cooperative scheduling
+    // budget, so `unconstrained` turns the budget off.
     let _ = coop::unconstrained(timeout(MAX_YIELD, tokio::task::yield_now())).await;
 }
 
@@ -45,7 +46,8 @@ mod tests {
         let (report_resumed, resumed) = mpsc::channel();
         let (_release, released) = mpsc::channel::<()>();
         runtime.spawn(async move {
-            // The newest task stays in this worker's LIFO slot, and runs as soon as this one yields.
+            // Tokio puts a spawned task in the current worker's LIFO slot, so the blocking task
+            // runs on this worker as soon as the outer task yields.
             tokio::spawn(async move {
                 report_blocked.send(()).expect("the test waits");
                 released.recv().expect_err("the test only drops the sender");

@@ -71,8 +71,9 @@ impl Appender {
             supervisor.spawn_finite(FETCHER, async move {
                 while let Some(arrived) = appender.take(directory) {
                     let keys: Vec<_> = arrived.iter().map(|(hosted, ..)| hosted.key()).collect();
-                    // An append wakes the fetcher onto this worker. If the next append blocked the
-                    // worker, the fetcher could not serve the other directories.
+                    // Each append wakes the fetcher task, which Tokio then queues for this worker
+                    // only. Without `run_blocking`, an append to a hung disk would stall the
+                    // fetcher, and with it replication to the other log directories.
                     run_blocking(|| handler.take_partitions(arrived, false));
                     appender.finish(keys);
                     wake.notify_one();
