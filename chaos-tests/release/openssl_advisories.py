@@ -17,6 +17,16 @@ from typing import Any
 
 LOCK_FILE = Path(__file__).resolve().parents[2] / "Cargo.lock"
 FETCH_SECONDS = 300
+# Advisories that no release of openssl-src fixes yet, with the reason why the programs never run
+# the affected code. Remove an entry when the crate has the fix.
+UNREACHABLE = {
+    "CVE-2026-72896": "no CCM cipher is used, and OpenSSL refuses CCM in encrypted keys",
+    "CVE-2026-95690": "DTLS is not used, and TLS is rustls",
+    "CVE-2026-107495": "no CCM cipher is used, and OpenSSL refuses CCM in encrypted keys",
+    "CVE-2026-120664": "certificates are verified without a callback that could accept errors",
+    "CVE-2026-121481": "no function that calls EVP_EncodeBlock is used",
+    "CVE-2026-133887": "RSA signatures use PKCS #1 or PSS padding, never X9.31",
+}
 
 
 def linked_version(lock: str) -> str:
@@ -57,7 +67,11 @@ def problems(database: Path, version: str, now: datetime) -> list[str]:
     found = []
     for path in records:
         try:
-            if affects(json.loads(path.read_bytes()), version):
+            if not affects(json.loads(path.read_bytes()), version):
+                continue
+            if reason := UNREACHABLE.get(path.stem):
+                print(f"OpenSSL {version}: {path.stem} is ignored: {reason}")
+            else:
                 found.append(f"affected by {path.stem}")
         except (KeyError, TypeError, ValueError) as error:
             found.append(f"cannot read {path.name}: {error!r}")

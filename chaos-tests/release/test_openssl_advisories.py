@@ -1,12 +1,15 @@
 """Tests of openssl_advisories.py, on made-up advisories."""
 
+import io
 import json
 import subprocess
 import sys
 import unittest
+from contextlib import redirect_stdout
 from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import openssl_advisories
 from openssl_advisories import problems
@@ -39,6 +42,14 @@ class Advisories(unittest.TestCase):
         ]:
             with self.subTest(span):
                 self.assertRegex(self.check(span), expected)
+
+    def test_only_a_listed_advisory_is_ignored_and_its_reason_is_printed(self) -> None:
+        output = self.enterContext(redirect_stdout(io.StringIO()))
+        with patch.dict(openssl_advisories.UNREACHABLE, {"CVE-2": "DTLS is not used"}):
+            self.assertEqual(self.check({"version": "3.5.9"}), "affected by CVE-1")
+        with patch.dict(openssl_advisories.UNREACHABLE, {"CVE-1": "DTLS is not used"}):
+            self.assertEqual(self.check({"version": "3.5.9"}), "")
+        self.assertEqual(output.getvalue(), "OpenSSL 3.5.9: CVE-1 is ignored: DTLS is not used\n")
 
     def test_a_series_out_of_support_fails(self) -> None:
         self.assertIn("support for 3.5 ended", self.check({"version": "3.0.0"}, end="Nov 2026"))
