@@ -8,7 +8,7 @@ import subprocess
 import threading
 import time
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer
 from kafka.coordinator.assignors.range import RangePartitionAssignor
@@ -242,6 +242,19 @@ def read_once(count):
 
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
 admin.create_topics([NewTopic(TOPIC, PARTITIONS, RF)])[TOPIC].result(PATIENCE)
+# Without committed offsets librdkafka sends ListOffsets. If a rebalance overtakes that request,
+# librdkafka repeats it later and rewinds a partition that it is already reading, on Kafka too.
+starts = [TopicPartition(TOPIC, partition, 0) for partition in range(PARTITIONS)]
+
+
+def commit_starts():
+    request = ConsumerGroupTopicPartitions(GROUP, starts)
+    committed = admin.alter_consumer_group_offsets([request])[GROUP].result(PATIENCE)
+    return all(partition.error is None for partition in committed.topic_partitions)
+
+
+# The coordinator refuses the commit until it has learned of the new topic.
+wait_for("the first offsets are committed", commit_starts, timeout=PATIENCE, interval=0.05)
 clients = (Librdkafka, KafkaPython, Java, Kuorum) if IS_EAGER else (Librdkafka, Java, Kuorum)
 members = [Member(client) for client in clients]
 
