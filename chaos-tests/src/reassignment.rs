@@ -137,7 +137,20 @@ impl Moves {
         tell: &impl Fn(String),
     ) -> Result<()> {
         let before = admin.partitions(TOPIC).await?;
-        admin.reassign(&onto(&[1, 2, 3], Some(1))).await?;
+        // Even the lowest throttle admits a first fetch, which can copy a whole partition. With one
+        // of the new replicas down, no move can complete before it is cancelled.
+        cluster.stop(Process::Broker(3))?;
+        let partitions = (0..PARTITIONS).map(|partition| PartitionAssignment {
+            topic: TOPIC.to_owned(),
+            partition,
+            replicas: vec![1, 2, 3],
+        });
+        let request = ReassignmentRequest {
+            partitions: Some(partitions.collect()),
+            throttle: Some(1),
+            ..ReassignmentRequest::default()
+        };
+        admin.reassign(&request).await?;
         self.until(admin, "copying has begun somewhere", async || {
             Ok(logs_of(TOPIC, &cluster.broker_data(1))? > 0)
         })
@@ -145,6 +158,7 @@ impl Moves {
         for one in admin.reassignments().await?.items {
             admin.cancel_reassignment(&one.topic, one.partition).await?;
         }
+        cluster.start(Process::Broker(3))?;
         let after = admin.partitions(TOPIC).await?;
         for (before, after) in before.iter().zip(&after) {
             ensure!(
@@ -152,6 +166,7 @@ impl Moves {
                 "{before:?} became {after:?}"
             );
         }
+        self.wait_for_brokers(admin, 3 + NEW.len()).await?;
         self.until_gone(cluster, admin, "what was begun is deleted")
             .await?;
         tell("a move was cancelled half-way, and everything is where it was".to_owned());
