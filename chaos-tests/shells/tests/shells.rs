@@ -1,14 +1,16 @@
 //! Runs a few seeds, and shows that the checks notice planted bugs. `make sim-shells SEEDS=n` runs
 //! more.
 
+use std::ops::RangeInclusive;
+
 use kuorum_shell_tests::{Kind, Lie, Options, Tally, run};
 
 /// Few enough for every build.
 const SEEDS: u64 = 6;
 
-fn total(kind: Kind, seeds: u64) -> Tally {
+fn run_seeds(kind: Kind, seeds: RangeInclusive<u64>) -> Tally {
     let mut total = Tally::default();
-    for seed in 1..=seeds {
+    for seed in seeds {
         let options = Options { kind, lie: None };
         let outcome = run(seed, options);
         total += outcome.tally;
@@ -23,10 +25,14 @@ fn total(kind: Kind, seeds: u64) -> Tally {
     total
 }
 
+fn has_balancer(seed: &u64) -> bool {
+    seed % 4 >= 2
+}
+
 /// Also checks the counters, because a run that did nothing would pass too.
 #[test]
 fn nothing_is_found_in_controllers() {
-    let total = total(Kind::Controllers, SEEDS);
+    let total = run_seeds(Kind::Controllers, 1..=SEEDS);
     assert!(total.acknowledged > 200, "{total}");
     assert!(total.offices > 3 * SEEDS, "{total}");
     assert!(total.crashes > 6 * SEEDS, "{total}");
@@ -38,13 +44,17 @@ fn nothing_is_found_in_controllers() {
 #[test]
 fn nothing_is_found_in_brokers() {
     let seeds = SEEDS / 2;
-    let total = total(Kind::Brokers, seeds);
+    let total = run_seeds(Kind::Brokers, 1..=seeds);
     assert!(total.records > 200 * seeds, "{total}");
     assert!(total.elections > 20 * seeds, "{total}");
     assert!(total.crashes > 6 * seeds, "{total}");
     assert!(total.cuts > 2 * seeds, "{total}");
     assert!(total.with_journal > seeds, "{total}");
-    assert!(total.balanced > 0, "{total}");
+    // The order of tasks decides whether the balancer moves a replica, so a few runs may have no
+    // move. More seeds are then checked, until one has.
+    let has_move = |seed| run_seeds(Kind::Brokers, seed..=seed).balanced > 0;
+    let mut more_seeds = (seeds + 1..=12).filter(has_balancer);
+    assert!(total.balanced > 0 || more_seeds.any(has_move), "{total}");
 }
 
 #[cfg(feature = "mutations")]
@@ -61,8 +71,7 @@ fn mutation_of_the_balancer_is_caught() {
         Mutation::BalancerDoesNotWait,
         Mutation::BalancerIgnoresMassOutage,
     ] {
-        let with_balancer = |seed: &u64| seed % 4 >= 2;
-        let noticed = (1..=40).filter(with_balancer).find_map(|seed| {
+        let noticed = (1..=40).filter(has_balancer).find_map(|seed| {
             let violation = without(Some(rule), || run(seed, options)).violation?;
             violation
                 .starts_with(kuorum_checks::balancer::NAME)
