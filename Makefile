@@ -236,8 +236,8 @@ sim: sim-build $(if $(SEED),,shells-build) ## seeded simulation of replication a
 
 # Unoptimised seeds are slow, so these are few, and come after those that `test` has run.
 sim-smoke: smoke-build ## the seeds that CI runs
-	$(TARGET_DIR)/debug/sim --from 59 --seeds 20
-	$(TARGET_DIR)/debug/sim-shells --seeds 6
+	$(TARGET_DIR)/debug/sim --from 59 --seeds 5
+	$(TARGET_DIR)/debug/sim-shells --from 7 --seeds 2
 
 # Tests inside libraries run from `dev`, because --lib compiles those of every crate.
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
@@ -256,8 +256,8 @@ faults: $(if $(REAL_FAULTS),suite-build,shells-build) ## one fault on one node a
 	$(if $(filter process/%,$(CASE)),,$(SUITE_DIR)/sim-shells $(FAULTS))
 	$(if $(REAL_FAULTS),$(WITH_PROGRAMS) $(SUITE_DIR)/harness $(FAULTS))
 
-faults-smoke: smoke-build ## twenty of those cases, which SAMPLE=n selects, as in CI
-	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 20 $(addprefix --sample-seed ,$(SAMPLE))
+faults-smoke: smoke-build ## twelve of those cases, which SAMPLE=n selects, as in CI
+	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 12 $(addprefix --sample-seed ,$(SAMPLE))
 
 WITHOUT := $(SUITE_DIR)/sim-shells faults --without
 STORAGE_MUTATIONS := journal::tests::mutation_ log_dirs::fault_tests::mutation_

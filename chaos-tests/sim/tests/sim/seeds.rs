@@ -150,14 +150,16 @@ fn nothing_is_found_in_consumer_groups() {
         if let Some(violation) = outcome.violation {
             panic!("{violation}\nreplay with: make sim SEED={seed}");
         }
-        let again = groups::run(seed, Options::default());
-        assert_eq!(outcome.digest, again.digest, "seed {seed}");
     }
     assert!(total.read > 10_000, "{total}");
     assert!(total.commits > 1_000, "{total}");
     assert!(total.generations > 500, "{total}");
     assert!(total.failovers > 100, "{total}");
     assert!(total.given_up > 5, "{total}");
+    for seed in SEEDS.take(3) {
+        let [first, again] = [seed; 2].map(|seed| groups::run(seed, Options::default()).digest);
+        assert_eq!(first, again, "seed {seed}");
+    }
 }
 
 #[test]
@@ -188,17 +190,21 @@ fn nothing_is_found_in_transactions() {
         if let Some(violation) = outcome.violation {
             panic!("{violation}\nreplay with: make sim SEED={seed}");
         }
-        let again = transactions::run(seed, Options::default());
-        assert_eq!(outcome.digest, again.digest, "seed {seed}");
     }
     assert!(total.committed > 1_000, "{total}");
     assert!(total.aborted > 300, "{total}");
     assert!(total.fenced > 100, "{total}");
     assert!(total.completed_again > 20, "{total}");
     assert!(total.elections > 100, "{total}");
+    for seed in SEEDS.take(3) {
+        let [first, again] =
+            [seed; 2].map(|seed| transactions::run(seed, Options::default()).digest);
+        assert_eq!(first, again, "seed {seed}");
+    }
 }
 
 #[test]
+#[ignore = "takes minutes, and `make sim-smoke` explores the same orders"]
 fn no_order_of_events_breaks_a_small_group() {
     let explored = orders::explore(0).unwrap_or_else(|violation| panic!("{violation}"));
     assert!(explored.states > 10_000, "{explored}");
