@@ -137,8 +137,8 @@ impl Moves {
         tell: &impl Fn(String),
     ) -> Result<()> {
         let before = admin.partitions(TOPIC).await?;
-        // Even the lowest throttle admits a first fetch, which can copy a whole partition. With one
-        // of the new replicas down, no move can complete before it is cancelled.
+        // Broker 3 is stopped so that no reassignment can complete before it is cancelled. A
+        // throttle is not enough: it allows the first fetch, which can copy a small partition.
         cluster.stop(Process::Broker(3))?;
         let partitions = (0..PARTITIONS).map(|partition| PartitionAssignment {
             topic: TOPIC.to_owned(),

@@ -50,8 +50,8 @@ fn nothing_is_found_in_brokers() {
     assert!(total.crashes > 6 * seeds, "{total}");
     assert!(total.cuts > 2 * seeds, "{total}");
     assert!(total.with_journal > seeds, "{total}");
-    // The order of tasks decides whether the balancer moves a replica, so a few runs may have no
-    // move. More seeds are then checked, until one has.
+    // A seed does not fix the scheduling of tasks, so the balancer may move no replica in these
+    // runs. In that case, more seeds run until the balancer has moved one.
     let has_move = |seed| run_seeds(Kind::Brokers, seed..=seed).balanced > 0;
     let mut more_seeds = (seeds + 1..=12).filter(has_balancer);
     assert!(total.balanced > 0 || more_seeds.any(has_move), "{total}");
