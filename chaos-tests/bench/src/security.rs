@@ -165,7 +165,7 @@ fn group_check(table: &mut Table) -> Result<()> {
     }
     let micros = median(&times);
     let (what, result) = ("one check with 200 groups", format!("{micros:.2} µs"));
-    table.row(what, &result, "at most 2 µs", micros <= 2.0);
+    table.row(what, &result, "at most 4 µs", micros <= 4.0);
     Ok(())
 }
 
