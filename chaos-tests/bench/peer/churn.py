@@ -26,6 +26,10 @@ SETTINGS = (
     "offsets.topic.num.partitions=50 transaction.state.log.num.partitions=50")
 # Only anonymous memory is judged. The rest is mostly the program's code, which hides growth.
 JUDGED = "anonymous, MB"
+# A deleted topic stays in the controller's bounded histories, such as the events and the traffic
+# rates. At the default rate they take hours to fill, so their growth is not a leak.
+HISTORY_MB_PER_TOPIC = 0.003
+TOPICS_TO_FILL_HISTORIES = 15_000
 Sample = dict[str, float]
 
 
@@ -77,6 +81,12 @@ def summary(samples: list[Sample]) -> Sample:
             else median(sample[name] for sample in samples) for name in first}
 
 
+def history_mb(samples: list[Sample]) -> float:
+    """The memory that the histories of deleted topics may take in the middle of the samples."""
+    topics = samples[len(samples) // 2].get("topics", 0)
+    return HISTORY_MB_PER_TOPIC * min(topics, TOPICS_TO_FILL_HISTORIES)
+
+
 def run(options: Namespace, scratch: Path) -> list[str]:
     rates = {kind: PER_MINUTE[kind] * options.speed for kind in options.churn or PER_MINUTE}
     with Node(options, scratch, SETTINGS) as node:
@@ -86,16 +96,19 @@ def run(options: Namespace, scratch: Path) -> list[str]:
     length = len(samples) // 4
     if length < 2:
         return ["the run was too short to judge memory"]
-    quarters = [summary(samples[n * length:(n + 1) * length]) for n in range(4)]
+    periods = [samples[n * length:(n + 1) * length] for n in range(4)]
+    quarters = [summary(period) for period in periods]
     print_table(f"Medians, and clients per minute, over {len(samples) / 60:.0f} minutes",
                 ["quarter", *quarters[0]],
                 [[n, *(f"{figure:.1f}" for figure in quarter.values())]
                  for n, quarter in enumerate(quarters, 1)])
     early, late = quarters[1][JUDGED], quarters[3][JUDGED]
-    print(f"\nAnonymous memory, last quarter against the second: {late / early - 1:+.1%}.")
+    limit = 1.1 * early + history_mb(periods[3]) - history_mb(periods[1])
+    print(f"\nAnonymous memory, last quarter against the second: {late / early - 1:+.1%}. "
+          f"The limit is {limit / early - 1:+.1%}.")
     held = summary(samples[length:])
     problems = [f"only {held[kind]:.0f} of {rate:.0f} {kind} a minute finished"
                 for kind, rate in rates.items() if held[kind] < 0.95 * rate]
-    if late > 1.1 * early:
+    if late > limit:
         problems.append(f"the node grew from {early:.1f} to {late:.1f} MB")
     return problems
